@@ -9,7 +9,7 @@ from typing import ClassVar, Final
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, Exists, InvalidArgument, NoSpace, NotFound, NotPermitted, Stale, VolumeInUse
-from dfslib.model import Rights
+from dfslib.model import SNAPSHOTS, Rights
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.locating import Locator
 from dfslib.namenode.operations.principal import Principal
@@ -66,6 +66,7 @@ class CreateVolume(VolumeOperation, frozen=True):
         is_new = volume is None or bool(volume.removed_ns)
         if is_new:
             volume = _define(txn, self.who, _new_volume(self.name, self.options, now_ns), now_ns)
+            _check_new(txn, volume)
         else:
             volume = require_same(rights.visible(txn, self.who, self.name), self.options)
         if not volume.token_file or rights.covers(txn, self.who, volume.subdir, SEARCH):
@@ -265,6 +266,7 @@ class BeginClone(VolumeOperation, frozen=True):
             raise VolumeInUse(f"cannot clone {source.id.name}, whose own clone or rollback has not finished")
         volume = self._like(source, now_ns)
         rights.require_directory(txn, self.who, volume, WRITE)
+        _check_new(txn, volume)
         site, quota = volumes.locate(txn, volume.subdir), _quota_at(txn, require_present(txn, source))
         if not site.rest:
             raise Exists(f"cannot clone to {volume.subdir}, which exists: remove it, or choose another name or subdir")
@@ -377,6 +379,17 @@ def _new_volume(name: VolumeId, options: VolumeOptions, now_ns: int) -> Volume:
         options.create or options.subdir is None, options.size, options.uid, options.gid, options.mode,
         options.token_file, options.timeout,
     )  # fmt: skip
+
+
+def _check_new(txn: ReadTxn, volume: Volume) -> None:
+    """Raise InvalidArgument for a name or directory that is a likely mistake. Imported volumes keep theirs."""
+    name, subdir = volume.id.name, volume.subdir
+    if name != name.strip():
+        raise InvalidArgument(f"the volume name {name!r} begins or ends with a space: remove that")
+    if subdir != subdir.strip() and volumes.site_of(txn, subdir).rest:
+        raise InvalidArgument(f"the option subdir={subdir!r} ends with white space: remove that")
+    if volume.has_default_directory and (name.encode() == SNAPSHOTS or subdir == volume.id.definitions):
+        raise InvalidArgument(f"the directory {subdir} is reserved: choose another name or subdir")
 
 
 def _define(txn: Txn, who: Principal, volume: Volume, now_ns: int) -> Volume:
