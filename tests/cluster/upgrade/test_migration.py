@@ -166,19 +166,20 @@ def check_round_trip(cluster, previous):
 
 
 def stored_format(cluster):
-    with reading(cluster.folder / cluster.namenode.name, with_log=False) as txn:
+    """The format that the cluster's last build finds. Release 0.2.0 does not read today's log."""
+    with reading(cluster.folder / cluster.namenode.name, with_log=cluster.recipe.format >= 10) as txn:
         return records.get_format(txn)
 
 
-@pytest.mark.parametrize("name", ["format6", "format10"])
-def test_an_earlier_release_opens_the_folder_until_the_migration_is_committed(name, tmp_path):
+@pytest.mark.parametrize(("name", "steps_min"), [("format6", 5), ("format10", 4)])
+def test_an_earlier_release_opens_the_folder_until_the_migration_is_committed(name, steps_min, tmp_path):
     previous = check_out_or_skip(RECIPES[name].last_run_by, tmp_path / "previous")
     with contextlib.closing(every_step(name, tmp_path)) as steps:
         for cluster, step in steps:
             start_and_pause(cluster, step)
             cluster.kill()
             if stored_format(cluster) == FORMAT_VERSION:
-                assert step > 4
+                assert step >= steps_min
                 break
             check_round_trip(cluster, previous)
 
