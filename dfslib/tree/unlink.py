@@ -7,6 +7,7 @@ it, and it is freed after the last close.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Container
 from functools import cache, partial
 from itertools import islice
@@ -78,23 +79,37 @@ def reap(txn: Txn, limit: int, now_ns: int) -> int:
     for number, _ in records.scan_state(txn, keys.DETACHED):
         if done >= limit:
             break
-        directory = records.get_attr(txn, InodeId(number))
-        moved = 0
-        for name, dentry in islice(records.scan_dentries(txn, directory.ino), limit - done):
-            records.delete_dentry(txn, directory.ino, name)
-            if dentry.type is FileType.DIRECTORY:
-                projects.before_detach(txn, dentry.ino, directory.ino)
-                records.put_state(txn, keys.detached(dentry.ino))
-                moved += 1
-            else:
-                drop_link(txn, records.named_attr(txn, dentry.ino), now_ns)
-            done += 1
-        if done < limit:
-            _delete_directory(txn, directory)
-            txn.delete(keys.detached(directory.ino))
-            done += 1
-        elif moved:
-            records.put_attr(txn, replace(directory, nlink=directory.nlink - moved))
+        done += _reap_directory(txn, InodeId(number), limit - done, now_ns)
+    return done
+
+
+def reap_tree(txn: Txn, directory: InodeId, now_ns: int) -> None:
+    """Free a small tree that has just been detached, so that no program can go on creating files in it."""
+    if txn.get(keys.detached(directory)) is not None:
+        below = [entry.ino for _, entry in records.scan_dentries(txn, directory) if entry.type is FileType.DIRECTORY]
+        _reap_directory(txn, directory, sys.maxsize, now_ns)
+        for ino in below:
+            reap_tree(txn, ino, now_ns)
+
+
+def _reap_directory(txn: Txn, ino: InodeId, limit: int, now_ns: int) -> int:
+    """Remove up to `limit` entries of a detached directory, itself included, and return how many."""
+    directory, done, moved = records.get_attr(txn, ino), 0, 0
+    for name, dentry in islice(records.scan_dentries(txn, ino), limit):
+        records.delete_dentry(txn, ino, name)
+        if dentry.type is FileType.DIRECTORY:
+            projects.before_detach(txn, dentry.ino, ino)
+            records.put_state(txn, keys.detached(dentry.ino))
+            moved += 1
+        else:
+            drop_link(txn, records.named_attr(txn, dentry.ino), now_ns)
+        done += 1
+    if done < limit:
+        _delete_directory(txn, directory)
+        txn.delete(keys.detached(ino))
+        return done + 1
+    if moved:
+        records.put_attr(txn, replace(directory, nlink=directory.nlink - moved))
     return done
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import cached_property
-from itertools import count
+from itertools import count, takewhile
 from pathlib import Path
 from typing import Any
 
@@ -440,6 +440,21 @@ def test_nothing_crosses_a_border_while_a_program_writes_it(place: Place, interf
         log.write(b"second")
     via.move(moved, "team/moved")
     assert place.dfs.read_bytes(place.at("logs/today".replace(moved, "team/moved"))) == b"first second"
+
+
+def test_a_program_cannot_create_files_in_a_directory_that_has_crossed_a_border(place: Place) -> None:
+    top = place.via("mount").top
+    place.dfs.mkdir_project(place.at("team"))
+    (top / "tree/sub").mkdir(parents=True)
+    with ExitStack() as stack:
+        stack.callback(os.close, directory := os.open(top / "tree/sub", os.O_RDONLY))
+        events = stack.enter_context(place.dfs.watch(place.bucket.path))
+        place.via("http").move("tree", "team/tree")
+        with pytest.raises(FileNotFoundError):
+            os.close(os.open("late", os.O_CREAT | os.O_WRONLY, dir_fd=directory))
+        place.dfs.mkdir(place.at("end"))
+        seen = {(one.kind, one.path) for one in takewhile(lambda one: one.path != place.at("end"), events)}
+    assert seen >= {("deleted", place.at("tree")), ("created", place.at("team/tree"))}
 
 
 def test_a_long_file_moves_while_a_mount_has_it_cached(place: Place) -> None:

@@ -35,6 +35,7 @@ from dfslib.tree.operations.places import Named
 from dfslib.tree.rename import Name, rename
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.tree_locks import below
+from dfslib.tree.unlink import reap_tree
 
 _ENTRY_COST: Final = 5
 """Copying an entry takes about as long as copying this many extents."""
@@ -198,6 +199,9 @@ def move_across(
         raise MayBeWritten(written)
     if not is_complete:  # only now, so that nothing is copied for a move that is refused anyway
         raise TooLarge(moved.ino, target.parent)
+    if staged is None and moved.is_dir:
+        txn.end_step()  # watchers get one event for the whole tree
+        reap_tree(whole, moved.ino, now_ns)
     return records.get_attr(txn, top)
 
 
