@@ -9,7 +9,7 @@ from decimal import Decimal
 from dfslib.config import parse_replication
 from dfslib.errors import InvalidArgument
 from dfslib.model import clamped_time
-from dfslib.wire.paths import check_name, parse_query
+from dfslib.wire.paths import check_name, encode_path, parse_query, split_path
 
 _SECONDS = re.compile(r"-?\d{1,19}(\.\d{1,9})?", re.ASCII)
 
@@ -44,6 +44,20 @@ class Params:
         if not value:
             raise InvalidArgument(f"parameter {name!r} is missing")
         return value
+
+    def path(self, name: str, default: bytes = b"") -> bytes:
+        """Return an absolute path. It is required unless there is a `default`."""
+        path = self.raw(name) or default or self.required(name)
+        if not path.startswith(b"/"):
+            raise InvalidArgument(f"parameter {name!r} must be an absolute path")
+        return path
+
+    def directory(self, name: str) -> tuple[bytes, ...]:
+        """Return the components of an absolute path without `..`, by default the root. Raises NameTooLong too."""
+        names, _ = split_path(encode_path(self.path(name, b"/")))
+        if b".." in names:
+            raise InvalidArgument(f"parameter {name!r} must not contain '..'")
+        return tuple(names)
 
     def flag(self, name: str, default: bool = False) -> bool:
         value = self._values.get(name)

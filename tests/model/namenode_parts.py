@@ -104,7 +104,7 @@ class Parts:
         self.storing = BodyStore(
             self.service, self.writer, receiver, self.deferral, room, lambda: self.random.random() < 0.7
         )
-        asking = Contexts(self.sessions.locks.check)
+        asking = Contexts(self.sessions.locks)
         unsynced = Unsynced(context._replace(min_replicas=1), Repair(context))
         self.writing = Writing(self.service, asking, self.sessions, self.writer, packer, self.deferral, unsynced)
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)

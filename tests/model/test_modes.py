@@ -18,7 +18,6 @@ import pytest
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, FileType, InodeId, User
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.access.permissions import LIST, READ, require
 from dfslib.namenode.operations.by_path.changes import Copy, Delete, Move, Put
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
@@ -26,6 +25,7 @@ from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
+from dfslib.security.modes import LIST, READ, require
 from dfslib.tree import records
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import NewInode, make_root

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -24,6 +23,7 @@ from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_pa
 from dfslib.namenode.access.setup import USED, SetupCode
 from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.history.snapshots.engine import change_tree
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
 from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
@@ -40,7 +40,6 @@ from dfslib.wire.attributes import exact_text
 from dfslib.wire.buckets import is_bucket_name
 from dfslib.wire.messages import decode
 from dfslib.wire.params import Params
-from dfslib.wire.paths import encode_path, split_path
 from dfslib.wire.tokens import LoginBody, LoginRequest, NewS3KeyBody, NewTokenBody, TokenBody, TokensBody
 
 log = logging.getLogger("dfs.access")
@@ -63,14 +62,14 @@ class TokenRoutes:
         clients: Clients,
         cluster: Cluster,
         setup: SetupCode,
-        wall_ns: Callable[[], int],
+        clock: Clock,
         chance: Random,
     ) -> None:
         self._cluster = cluster
         self._setup = setup
         self._engine = engine
         self._clients = clients
-        self._wall_ns = wall_ns
+        self._clock = clock
         self._chance = chance
 
     def routes(self) -> list[web.RouteDef]:
@@ -103,7 +102,7 @@ class TokenRoutes:
 
         def insert(txn: Txn) -> TokenRecord:
             path = _through_bucket_link(txn, wanted.path)
-            _prepare(txn, path, wanted.user, self._wall_ns())
+            _prepare(txn, path, wanted.user, self._clock.wall_ns())
             while True:
                 token_id, secret = new_s3_key(self._chance.randbytes(S3_KEY_BYTES))
                 if find_token(txn, token_id) is None:
@@ -119,9 +118,9 @@ class TokenRoutes:
 
     def _requested(self, params: Params) -> TokenRecord:
         """Return the token that the parameters describe, still without an id and a secret."""
-        path, rights = _path(params), _rights(params)
+        path, rights = params.directory("path"), _rights(params)
         name = _name((params.raw("name") or b"").decode("utf-8", "replace"))
-        now_s, ttl = self._wall_ns() // 10**9, params.number("ttl", 1, _TTL_MAX)
+        now_s, ttl = self._clock.wall_ns() // 10**9, params.number("ttl", 1, _TTL_MAX)
         return TokenRecord("", b"", rights, path, now_s, None if ttl is None else now_s + ttl, name, _user(params))
 
     async def _issue(self, wanted: TokenRecord, *, for_setup_code: bool = False) -> web.Response:
@@ -129,7 +128,7 @@ class TokenRoutes:
             """Create and store a token. If the transaction is retried, this creates a different one."""
             if for_setup_code and had_admin(txn):  # a concurrent login was first
                 raise NoToken(USED)
-            _prepare(txn, wanted.path, wanted.user, self._wall_ns())
+            _prepare(txn, wanted.path, wanted.user, self._clock.wall_ns())
             while True:
                 text = new_token(self._chance.randbytes(TOKEN_BYTES))
                 token = read_token(text)
@@ -150,7 +149,7 @@ class TokenRoutes:
         wanted, path = params.raw("id"), params.raw("path")
         if bool(wanted) == bool(path):
             raise InvalidArgument("give either `id` or `path`")
-        names = _path(params) if path else None
+        names = params.directory("path") if path else None
 
         def remove(txn: Txn) -> list[str]:
             found = [
@@ -185,7 +184,7 @@ class TokenRoutes:
         if is_code:
             asked = decode(body, LoginRequest)
             self._setup.require(asked.code, request.remote or "")
-            admin = TokenRecord("", b"", Rights.ADMIN, (), self._wall_ns() // 10**9, name=_name(asked.name))
+            admin = TokenRecord("", b"", Rights.ADMIN, (), self._clock.wall_ns() // 10**9, name=_name(asked.name))
             return await self._issue(admin, for_setup_code=True)
         shown = body.decode("ascii", "replace")
         who = self._clients.who(shown)
@@ -264,16 +263,6 @@ def _require_directory(txn: Txn, path: tuple[bytes, ...], now_ns: int) -> None:
         attr = resolve(txn, TreePath(path[:depth]), follow=False).attr
         if attr is None or not attr.is_dir:  # another client could point a link elsewhere
             raise NotADirectory("a token's path must be a directory and contain no symbolic link", _text(path[:depth]))
-
-
-def _path(params: Params) -> tuple[bytes, ...]:
-    path = params.raw("path") or b"/"
-    if not path.startswith(b"/"):
-        raise InvalidArgument("parameter 'path' must be an absolute path")
-    names, _ = split_path(encode_path(path))
-    if b".." in names:
-        raise InvalidArgument("parameter 'path' must not contain '..'")
-    return tuple(names)
 
 
 def _rights(params: Params) -> Rights:

@@ -11,7 +11,6 @@ from dfslib.errors import AccessDenied, NoToken, NotPermitted
 from dfslib.model import NodeId, Rights
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.inodes import filter_visible, require_learned
-from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.operations.by_path.changes import FindWritable
 from dfslib.namenode.operations.context import Context
@@ -19,6 +18,7 @@ from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
+from dfslib.security.modes import READ, require
 from dfslib.security.tokens import gateway_of, is_of_operator, read_token
 from dfslib.tree import keys, records
 from dfslib.tree.immutable import clears_immutable

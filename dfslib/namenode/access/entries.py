@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 
 from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.access.bounds import ancestor_entries
-from dfslib.namenode.access.permissions import LIST, may, require
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.steps import Steps
+from dfslib.security.modes import LIST, may, require
 from dfslib.tree.transactions.engine import MetadataEngine
 
 

@@ -12,7 +12,7 @@ from typing import Final
 from dfslib.errors import AccessDenied, NoAttribute, NotADirectory, NotFound
 from dfslib.model import InodeId, User
 from dfslib.namenode.access.bounds import Bounds
-from dfslib.namenode.access.permissions import READ, can_search, may, reaches
+from dfslib.namenode.access.permissions import can_search, reaches
 from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
@@ -23,6 +23,7 @@ from dfslib.namenode.operations.queries import (
     ReadDirectory,
     ReadLayout,
 )
+from dfslib.security.modes import READ, may
 from dfslib.tree import records
 from dfslib.tree.operations.attributes import NoteAccess
 from dfslib.tree.operations.contents import CopyRange

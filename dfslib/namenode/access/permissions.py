@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from dfslib.model import ROOT, Attr, InodeId, User
-from dfslib.security.modes import EXECUTE, LIST, READ, SEARCH, WRITE, may, require
+from dfslib.security.modes import EXECUTE, READ, SEARCH, may
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import ReadTxn
-
-__all__ = ["LIST", "READ", "SEARCH", "WRITE", "can_search", "may", "may_read_open_file", "reaches", "require"]
 
 
 def may_read_open_file(user: User | None, attr: Attr) -> bool:

@@ -12,7 +12,8 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, NotPermitted
 from dfslib.model import Attr, InodeId, User
-from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, may, may_read_open_file, require
+from dfslib.namenode.access.permissions import may_read_open_file
+from dfslib.security.modes import LIST, READ, SEARCH, WRITE, may, require
 from dfslib.tree import keys, records
 from dfslib.tree.create import LINKABLE
 from dfslib.tree.operations.operation import UserView

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from dfslib.errors import Exported, InvalidArgument, NotADirectory, ReadOnly
-from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, Attr, is_in_snapshot
+from dfslib.errors import Exported, InvalidArgument
+from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, Attr
+from dfslib.namenode.operations.projects import live_directory
 from dfslib.tree import keys, records
 from dfslib.tree.erasure_policy import Demands, Policy, default_scheme, find_policy, scan_policies
 from dfslib.tree.exports import find_export
@@ -83,11 +84,7 @@ class DisableErasure(Operation, frozen=True):
 
 
 def _directory(txn: ReadTxn, place: ByPath) -> Attr:
-    attr = place.attr(txn)
-    if not attr.is_dir:
-        raise NotADirectory
-    if is_in_snapshot(attr.ino):
-        raise ReadOnly("snapshots are read-only")
+    attr = live_directory(txn, place)
     if find_export(txn, attr.ino) is not None:
         raise Exported("the files of an export are on another machine, so they cannot be erasure-coded")
     return attr

@@ -47,7 +47,7 @@ class SetProject(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         if self.parents:
             make_directories(txn, self.place.target.path.names, now_ns, for_setting=True)
-        top = _directory(txn, self.place)
+        top = live_directory(txn, self.place)
         record = projects.find_project(txn, top.ino)
         is_new = record is None
         if record is None:
@@ -130,7 +130,8 @@ def check_change(txn: Txn, context: Context) -> None:
     enforce_quotas(txn, context.session, is_acknowledged=context.is_acknowledged)
 
 
-def _directory(txn: ReadTxn, place: ByPath) -> Attr:
+def live_directory(txn: ReadTxn, place: ByPath) -> Attr:
+    """Return a directory that is in no snapshot. Raises NotADirectory, ReadOnly."""
     attr = place.attr(txn)
     if not attr.is_dir:
         raise NotADirectory
@@ -140,7 +141,7 @@ def _directory(txn: ReadTxn, place: ByPath) -> Attr:
 
 
 def _project_at(txn: ReadTxn, place: ByPath) -> tuple[Attr, ProjectRecord]:
-    top = _directory(txn, place)
+    top = live_directory(txn, place)
     if (record := projects.find_project(txn, top.ino)) is None:
         raise InvalidArgument("this directory is not a project: `dfs project ls` lists them")
     return top, record

@@ -85,6 +85,12 @@ class Durability(Protocol):
         ...
 
 
+class Room(Protocol):
+    async def reclaim(self, project: InodeId) -> None:
+        """Free a project's deleted files, before a change that has exceeded its quota is tried once more."""
+        ...
+
+
 class Observer(Protocol):
     def observe(self, txn: Txn, operation: Operation) -> None:
         """Look at a client's change at the end of its transaction, in that thread. It may still be rolled back."""
@@ -147,13 +153,13 @@ class Service:
         recalls: Recalls | None = None,
         programs: Programs | None = None,
         audit: Audit | None = None,
-        reclaim: Callable[[InodeId], Awaitable[None]] | None = None,
+        room: Room | None = None,
         durability: Durability | None = None,
     ) -> None:
         """Create the service. Without a `gate`, every client may do everything.
 
         `now_ns` returns nanoseconds since the epoch. `stamp` returns the timestamps by which stored results expire
-        (runtime.stamps). `reclaim` frees a project's deleted files, before a change that exceeded its quota is retried.
+        (runtime.stamps).
         """
         self._engine = engine
         self.now_ns: Final = now_ns
@@ -161,7 +167,7 @@ class Service:
         self._gate = gate
         self._recalls = recalls
         self._programs = programs
-        self._reclaim = reclaim
+        self._room = room
         self._audit = audit
         self._durability = durability
         self._observers: tuple[Observer, ...] = ()
@@ -173,7 +179,7 @@ class Service:
 
         Raises Stale, RequestIdReused, and the errors of the operation and of `MetadataEngine.transact`.
         """
-        gate, reclaim = self._gate, self._reclaim
+        gate, room = self._gate, self._room
         programs, durability = (None, None) if context.session else (self._programs, self._durability)
         sync: Callable[[], Awaitable[None]] | None = None
         has_synced = False
@@ -232,10 +238,10 @@ class Service:
                     assert programs is not None
                     await programs.require_stopped(refused.inodes)
                 except QuotaExceeded as error:
-                    if reclaim is None:
+                    if room is None:
                         raise
-                    await reclaim(InodeId(error.project))
-                    reclaim = None
+                    await room.reclaim(InodeId(error.project))
+                    room = None
         # A failed commit fails every request in it. Do not report that for one that is refused anyway or was already
         # applied.
         except (NoSpace, InputOutput):

@@ -24,7 +24,7 @@ from dfslib.tree.lookup import TreePath, find, path_of, resolve
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath
-from dfslib.tree.transactions.engine import Txn
+from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.volumes import Site
 from dfslib.wire.snapshots import RestoreMode
 
@@ -62,12 +62,7 @@ class TakeSnapshot(Operation, frozen=True):
     who: Principal
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        directory = self.inode.attr(txn)
-        if not directory.is_dir:
-            raise NotADirectory("only directories have snapshots")
-        if is_in_snapshot(directory.ino):
-            raise InvalidArgument("the directory is already in a snapshot")
-        require_entries(txn, directory.ino)
+        directory = snapshot_root(txn, self.inode)
         if self.who.user is not None and self.who.user.uid != directory.uid:
             raise NotPermitted("only the owner of a directory can take a snapshot of it")
         if any(one.root == directory.ino for one in table.find_labelled(txn, self.name)):
@@ -91,9 +86,7 @@ class DeleteSnapshot(Operation, frozen=True):
     label: bytes
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        path = self.target.raw
-        with suppress(NotFound, NotADirectory):
-            path = path_of(txn, find(txn, self.target.path).ino) or path
+        path = canonical_path(txn, self.target)
         found = [one for one in table.find_labelled(txn, self.label) if table.current_path(txn, one) == path]
         if not found:
             raise NotFound(f"the directory has no snapshot named {self.label.decode('utf-8', 'replace')!r}")
@@ -102,6 +95,24 @@ class DeleteSnapshot(Operation, frozen=True):
             raise InvalidArgument(f"several snapshots have this name: give one of {labels}")
         table.remove(txn, found[0].generation)
         return Done(None)
+
+
+def snapshot_root(txn: ReadTxn, place: ByPath) -> Attr:
+    """Return a directory of which snapshots can be taken. Raises NotADirectory, InvalidArgument, Exported."""
+    directory = place.attr(txn)
+    if not directory.is_dir:
+        raise NotADirectory("only directories have snapshots")
+    if is_in_snapshot(directory.ino):
+        raise InvalidArgument("the directory is already in a snapshot")
+    require_entries(txn, directory.ino)
+    return directory
+
+
+def canonical_path(txn: ReadTxn, target: RequestPath) -> bytes:
+    """Return a directory's path without symbolic links, or as it was given if the directory is gone."""
+    with suppress(NotFound, NotADirectory):
+        return path_of(txn, find(txn, target.path).ino) or target.raw
+    return target.raw
 
 
 class Progress(msgspec.Struct):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import NamedTuple
 
@@ -10,6 +10,7 @@ from dfslib.errors import BlockGone
 from dfslib.model import BlockId, InodeId
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.fingerprints import Identity
+from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.session import Session
 from dfslib.tree.transactions.engine import ReadTxn
 
@@ -22,12 +23,8 @@ class Fence(NamedTuple):
 
 
 class Contexts:
-    def __init__(self, check_locks: Callable[[str, InodeId, int], None]) -> None:
-        """Create the factory for the contexts of mounts' requests.
-
-        `check_locks` raises LockLost if a session may no longer change an inode under a lock generation.
-        """
-        self._check_locks = check_locks
+    def __init__(self, locks: LockWaits) -> None:
+        self._locks = locks
 
     def context(
         self,
@@ -49,7 +46,7 @@ class Contexts:
 
         def holding(_: ReadTxn) -> AbstractContextManager[None]:
             if fence is not None:
-                self._check_locks(session.id, *fence)
+                self._locks.check(session.id, *fence)
             if any(block not in session.blocks for block in blocks):
                 raise BlockGone
             return nullcontext()

@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
 from dfslib.namenode.access.entries import Entries
-from dfslib.namenode.access.permissions import SEARCH, WRITE, may, may_read_open_file, require
+from dfslib.namenode.access.permissions import may_read_open_file
 from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
@@ -32,6 +32,7 @@ from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import EXTENTS, LIMITS, Steps
 from dfslib.namenode.sessions.long_layouts import LayoutStep, LongLayout
 from dfslib.namenode.sessions.session import Session
+from dfslib.security.modes import SEARCH, WRITE, may, require
 from dfslib.tree import records
 from dfslib.tree.deferred import mask_data
 from dfslib.tree.operations.operation import Query

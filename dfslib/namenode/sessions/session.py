@@ -13,13 +13,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.model import Attr, BlockId, InodeId, NodeId
-from dfslib.namenode.access.permissions import LIST, may
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Learned, Name
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lease_table import Holder, Written
 from dfslib.runtime.clock_offset import ClockOffset
+from dfslib.security.modes import LIST, may
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import Writes
 from dfslib.tree.volumes import Use

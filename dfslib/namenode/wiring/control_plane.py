@@ -44,13 +44,13 @@ class ControlPlane:
     ) -> None:
         engine, registry, trust, recovery = store.engine, peers.registry, peers.trust, durability.recovery
         settings, clients, policy = context.settings, peers.clients, peers.policy
-        wall_ns, monotonic_s = context.ports.clock
+        clock = context.ports.clock
         finder = Finder(blocks.context)
         acceptance = Acceptance(engine, trust, recovery.cluster, registry, clients, policy)
         joining = JoinHandler(blocks, acceptance, recovery, durability.shipper)
         reporting = ReportHandler(blocks, acceptance, recovery, finder, durability.standby, files.traffic)
         monitor = Monitor(context, store, peers, durability, blocks, files)
-        self.setup: Final = SetupCode(clients, recovery.cluster, context.ports.chance, monotonic_s)
+        self.setup: Final = SetupCode(clients, recovery.cluster, context.ports.chance, clock.monotonic_s)
         self.authenticator: Final = Authenticator(policy, clients, recovery.cluster, self.setup)
         links = ExporterLinks(peers.exporters, peers.tunnels, peers.to_exporters)
         self.exporters: Final = ExporterRoutes(engine, acceptance, links, files.service, files.sessions.leases)
@@ -76,9 +76,9 @@ class ControlPlane:
             *backups.routes(),
             reader_route(trust, clients, engine),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),
-            *TokenRoutes(engine, clients, recovery.cluster, self.setup, wall_ns, context.ports.chance).routes(),
+            *TokenRoutes(engine, clients, recovery.cluster, self.setup, clock, context.ports.chance).routes(),
         ]
-        context.jobs.add("deaths", Deaths(engine, registry, monotonic_s).run_once, every_s=1)
+        context.jobs.add("deaths", Deaths(engine, registry, clock.monotonic_s).run_once, every_s=1)
         context.jobs.add("finding", finder.run_once, every_s=1)
         context.jobs.add("activity", activity.run_once, every_s=ACTIVITY_EVERY_S)
         context.jobs.add("lines", peers.tunnels.run_once, every_s=_LINES_EVERY_S)

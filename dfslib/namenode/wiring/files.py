@@ -37,7 +37,6 @@ from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.receive import Receiver
 from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
-from dfslib.namenode.cluster.identity import State
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.bodies import BodyStore
@@ -101,7 +100,7 @@ class Files:
         durability.recovery.on_open.append(
             self.sessions.load
         )  # before any change: mounts may still hold earlier leases
-        self.traffic: Final = Traffic(engine, self.sessions, lambda: cluster.state is State.OPEN, monotonic_s)
+        self.traffic: Final = Traffic(engine, self.sessions, cluster, context.ports.clock)
         reclaiming = ReclaimPolicy(blocks.context, cluster, settings["DFS_GARBAGE_DELAY"], self.sessions)
         readers = Readers(self.sessions, reclaiming, context.ports.clock)
         tree_blocks = blocks.context._replace(engine=engine)
@@ -117,14 +116,14 @@ class Files:
             self.sessions.leases,
             self.sessions.sharing,
             audit,
-            room.reclaim,
+            room,
             SharedBlocks(blocks.unsynced, writer),
         )
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
         packer, contexts, entries = (
             Packer(writer, context.tasks),
-            Contexts(self.sessions.locks.check),
+            Contexts(self.sessions.locks),
             Entries(engine, Steps(engine)),
         )
         writing = Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending)
@@ -173,7 +172,7 @@ class Files:
         locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, context.ports.clock)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes)
-        history = HistoryChangeRoutes(engine, paths, service, undo, monotonic_s)
+        history = HistoryChangeRoutes(engine, paths, service, undo, context.ports.clock)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
@@ -183,12 +182,10 @@ class Files:
             *HistoryReadRoutes(engine, paths).routes(),
             *history.routes(),
             *VolumeRoutes(engine, service, paths, volumes, undo, snapshots, history).routes(),
-            *ShareRoutes(engine, paths, clients, wall_ns, chance).routes(),
+            *ShareRoutes(engine, paths, clients, context.ports.clock, chance).routes(),
             *LinkRoutes(engine, paths, clients, downloads, drop_boxes).routes(),
             *BucketRoutes(store.engine, service, paths).routes(),
-            *ProjectRoutes(
-                engine, service, paths, self.sessions.leases, marker, room, self.sessions.quotas_changed
-            ).routes(),
+            *ProjectRoutes(engine, service, paths, self.sessions, marker, room).routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),

@@ -23,11 +23,6 @@ from dfslib.tree.transactions.engine import ReadTxn
 class Place(Protocol):
     """A reference to a name in a directory. The entry need not exist."""
 
-    @property
-    def must_be_dir(self) -> bool:
-        """Whether the path ends in a slash, and so must be a directory."""
-        ...
-
     def entry(self, txn: ReadTxn) -> Location:
         """Resolve the reference. Raises DfsError if it cannot be resolved."""
         ...
@@ -66,10 +61,6 @@ class Named(msgspec.Struct, frozen=True):
 
     parent: InodeId
     name: bytes
-
-    @property
-    def must_be_dir(self) -> bool:
-        return False
 
     def entry(self, txn: ReadTxn) -> Location:
         dentry = records.get_dentry(txn, self.parent, self.name)

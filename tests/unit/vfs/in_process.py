@@ -151,7 +151,7 @@ class InProcess:
         self.sessions.load()
         service, asking = (
             Service(self.engine, time.time_ns, stamp, recalls=self.sessions.leases),
-            Contexts(self.sessions.locks.check),
+            Contexts(self.sessions.locks),
         )
         writing = Writing(service, asking, self.sessions, blocks, nothing, self._deferral, unsynced)
         reading = Reading(

@@ -13,7 +13,7 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, InvalidArgument, NoToken, Unavailable
+from dfslib.errors import AccessDenied, NoToken, Unavailable
 from dfslib.namenode.access.admission import reauthenticate
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.api.events.deriving import Event, Kind
@@ -36,7 +36,7 @@ from dfslib.wire.events import (
     format_message,
 )
 from dfslib.wire.params import Params
-from dfslib.wire.paths import encode_path, is_at_or_below, split_path
+from dfslib.wire.paths import is_at_or_below
 
 WATCHERS_MAX: Final = 1000
 """The most concurrent connections. Each change wakes all of them."""
@@ -64,7 +64,7 @@ class EventRoutes:
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         params = Params(request.rel_url.raw_query_string, allowed("GET", routes.EVENTS))
-        prefix = _prefix(params.raw("path") or b"/")
+        prefix = b"".join(b"/" + name for name in params.directory("path"))
 
         def bounds() -> bytes:
             """Return the directory that the caller's token is scoped to. Raises NoToken or AccessDenied."""
@@ -194,16 +194,6 @@ class _Watcher:
             if len(message) <= MESSAGE_MAX
             else self._position_message(RESET, place, "an event's path is too long")
         )
-
-
-def _prefix(path: bytes) -> bytes:
-    """Normalize a path as in events: no trailing slash, and empty for the root. Raises InvalidArgument, NameTooLong."""
-    if not path.startswith(b"/"):
-        raise InvalidArgument("parameter 'path' must be an absolute path")
-    names, _ = split_path(encode_path(path))
-    if b".." in names:
-        raise InvalidArgument("parameter 'path' must not contain '..'")
-    return b"".join(b"/" + name for name in names)
 
 
 def concerns(event: Event, prefix: bytes) -> bool:

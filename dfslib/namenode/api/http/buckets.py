@@ -13,6 +13,7 @@ from aiohttp import web
 from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound
 from dfslib.model import is_in_snapshot
 from dfslib.namenode.access.admission import principal_of
+from dfslib.namenode.api.http.files.parsing import to_of
 from dfslib.namenode.operations.by_path.changes import PathOperation
 from dfslib.namenode.operations.by_path.literal import any_entry, place_of
 from dfslib.namenode.operations.by_path.paths import Paths
@@ -33,7 +34,6 @@ from dfslib.wire.attributes import exact_text
 from dfslib.wire.buckets import NAME_RULE, BucketBody, BucketsBody, is_bucket_name
 from dfslib.wire.objects import Name
 from dfslib.wire.params import Params
-from dfslib.wire.paths import encode_path
 
 log = logging.getLogger("dfs.access")
 
@@ -80,10 +80,7 @@ class BucketRoutes:
     async def link(self, request: web.Request) -> web.Response:
         """Link a name to a directory. Repeating the request is harmless. Raises Exists if the name is in use."""
         params = _params(request)
-        name, raw = _name(params), params.required("path")
-        if not raw.startswith(b"/"):
-            raise InvalidArgument("parameter 'path' must be an absolute path")
-        target = parse_target(encode_path(raw))
+        name, target = _name(params), to_of(params, "path")
         attr = (await self._paths.open(principal_of(request), target, parse_target(f"/buckets/{name}"))).stat()
         if is_in_snapshot(attr.ino):
             raise InvalidArgument("cannot link a bucket to a snapshot: choose a directory of the tree", target.text)

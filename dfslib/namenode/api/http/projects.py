@@ -3,27 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import AbstractContextManager
 from functools import partial
-from typing import Final, Protocol
+from typing import Final
 
 from aiohttp import web
 
 from dfslib.errors import Exported, InvalidArgument, NotFound
 from dfslib.model import ROOT
 from dfslib.namenode.access.admission import principal_of
-from dfslib.namenode.api.http.files.parsing import split_url
-from dfslib.namenode.operations.by_path.exclusive_leases import DirectoryLeases
+from dfslib.namenode.api.http.files.parsing import identity_of, split_url
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
-from dfslib.namenode.operations.once import check_request_id
 from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, RemoveProject, RemoveQuota, SetProject
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.quotas.listing import containing, list_projects
 from dfslib.namenode.quotas.marking import Marker
 from dfslib.namenode.quotas.room import Room
+from dfslib.namenode.sessions.table import Sessions
 from dfslib.transfer.answers import answer_json
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath, followed, name_itself
@@ -38,27 +34,17 @@ _STEPS_AT_ONCE: Final = 4
 """Steps of the walk before the response, so that a small tree is ready at once."""
 
 
-class PausableLeases(DirectoryLeases, Protocol):
-    def paused(self) -> AbstractContextManager[None]:
-        """Return a context in which no directory is newly leased."""
-        ...
-
-
 class ProjectRoutes:
-    """`changed` is called when a quota has changed."""
-
     def __init__(
-        self, engine: MetadataReader, service: Service, paths: Paths, leases: PausableLeases, marker: Marker,
-        room: Room,        changed: Callable[[], None],
-    ) -> None:  # fmt: skip
+        self, engine: MetadataReader, service: Service, paths: Paths, sessions: Sessions, marker: Marker, room: Room
+    ) -> None:
         self._engine = engine
         self._service = service
         self._paths = paths
-        self._leases = leases
-        self._leased_among = partial(leases.held_by_others, None)
+        self._sessions = sessions
+        self._leased_among = sessions.leased_among
         self._marker = marker
         self._room = room
-        self._changed = changed
 
     def routes(self) -> list[web.RouteDef]:
         path = r"{path:(?:/[\s\S]*)?}"
@@ -125,12 +111,10 @@ class ProjectRoutes:
     async def _change(self, request: web.Request, path: ClientPath, params: Params, operation: Operation) -> Done:
         """Run an administrator's operation, notify the mounts, and take the first steps of the walk."""
         try:
-            with (
-                self._leases.paused()
-            ):  # a busy mount could otherwise get new exclusive leases faster than they are recalled
+            with self._sessions.leases.paused():  # or a busy mount could get leases faster than they are recalled
                 done = await self._run(request, path, params, operation)
         finally:  # a cancelled operation may still commit; the mounts' next claims follow it
-            self._changed()
+            self._sessions.quotas_changed()
         assert done.attr is not None
         for _ in range(_STEPS_AT_ONCE):
             if not await self._marker.advance(done.attr.ino):
@@ -138,9 +122,7 @@ class ProjectRoutes:
         return done
 
     async def _run(self, request: web.Request, path: ClientPath, params: Params, operation: Operation) -> Done:
-        request_id = check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))
-        head = digest_head(f"{request.method} {type(operation).__name__}", path.target.raw, params.values, ())
-        identity = None if request_id is None else IdentifiedRequest(request_id, head)
+        identity = identity_of(request, f"{request.method} {type(operation).__name__}", path.target.raw, params)
         context = Context(who=path.who, identity=identity, address=request.remote or "")
         with naming(path.target.text):
             return (await self._service.run(operation, context)).done

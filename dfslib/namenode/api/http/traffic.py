@@ -6,7 +6,7 @@ reports what its programs read and write. Counting is a few additions; names are
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -15,10 +15,12 @@ from prometheus_client.core import CounterMetricFamily
 from prometheus_client.registry import Collector
 
 from dfslib.namenode.access.admission import client_of
+from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.metrics import MOUNTS_MAX, mount_labels, printable
 from dfslib.namenode.sessions.session import Session, Tally
 from dfslib.namenode.sessions.table import Sessions
+from dfslib.runtime.clocks import Clock
 from dfslib.transfer.answers import answer_json
 from dfslib.tree.tokens import find_token
 from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
@@ -36,15 +38,12 @@ _COUNTERS: Final = (("requests", "Requests"), ("read_bytes", "Bytes read"), ("wr
 
 
 class Traffic(Collector):
-    def __init__(
-        self, engine: MetadataReader, sessions: Sessions, is_open: Callable[[], bool], monotonic: Callable[[], float]
-    ) -> None:
-        """Set up the traffic counters. `is_open` returns whether the metadata can be read."""
+    def __init__(self, engine: MetadataReader, sessions: Sessions, cluster: Cluster, clock: Clock) -> None:
         self._engine = engine
         self._sessions = sessions
-        self._is_open = is_open
-        self._monotonic = monotonic
-        self._started_s = monotonic()
+        self._cluster = cluster
+        self._clock = clock
+        self._started_s = clock.monotonic_s()
         self._tokens: dict[str, Tally] = {}
 
     def routes(self) -> list[web.RouteDef]:
@@ -84,7 +83,8 @@ class Traffic(Collector):
 
     def body(self) -> TrafficBody:
         tokens = [label for label in self._tokens if label not in _BUILT_IN]
-        names = self._engine.read(partial(_names, tokens)) if self._is_open() else dict.fromkeys(tokens, "")
+        is_open = self._cluster.state is State.OPEN
+        names = self._engine.read(partial(_names, tokens)) if is_open else dict.fromkeys(tokens, "")
         rows = [_row(label, names.get(label, ""), tally) for label, tally in sorted(self._tokens.items())]
         if len(self._tokens) >= TOKENS_MAX:  # revoked tokens make way for new ones
             for revoked in set(tokens) - names.keys():
@@ -93,7 +93,7 @@ class Traffic(Collector):
         for session in sorted(self._sessions.all(), key=lambda one: (one.since_s, one.id))[:MOUNTS_MAX]:
             name, mount = mount_labels(session)
             mounts.append(_row(mount, name, session.tally, session.who))
-        return TrafficBody(round(self._monotonic() - self._started_s, 3), rows, mounts)
+        return TrafficBody(round(self._clock.monotonic_s() - self._started_s, 3), rows, mounts)
 
     async def _answer(self, _: web.Request) -> web.Response:
         return answer_json(self.body())

@@ -7,23 +7,21 @@ directory of the same name cannot rotate the old snapshots away.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import InvalidArgument, NoSpace, NotADirectory, NotFound
-from dfslib.model import InodeId, is_in_snapshot
+from dfslib.errors import InvalidArgument, NoSpace, NotFound
+from dfslib.model import InodeId
 from dfslib.namenode.history.schedules import automatic
 from dfslib.namenode.history.schedules.retention import HOUR_NS, MINUTE_NS, dated_name
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
-from dfslib.namenode.operations.snapshots import ADMIN_MAX, UNPRIVILEGED_MAX
+from dfslib.namenode.operations.snapshots import ADMIN_MAX, UNPRIVILEGED_MAX, canonical_path, snapshot_root
 from dfslib.tree import keys, records
-from dfslib.tree.exports import require_entries
-from dfslib.tree.lookup import find, path_of
+from dfslib.tree.lookup import path_of
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath
@@ -118,12 +116,7 @@ class SetSchedule(Operation, frozen=True):
     kept: Mapping[Kind, int]
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        directory = self.inode.attr(txn)
-        if not directory.is_dir:
-            raise NotADirectory("only directories have snapshots")
-        if is_in_snapshot(directory.ino):
-            raise InvalidArgument("the directory is already in a snapshot")
-        require_entries(txn, directory.ino)
+        directory = snapshot_root(txn, self.inode)
         old, path = _find(txn, directory.ino), path_of(txn, directory.ino) or b"/"
         series = dict(old.series) if old else {}
         for kind, kept in self.kept.items():
@@ -145,9 +138,7 @@ class RemoveSchedule(Operation, frozen=True):
     target: RequestPath
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        path = self.target.raw
-        with suppress(NotFound, NotADirectory):
-            path = path_of(txn, find(txn, self.target.path).ino) or path
+        path = canonical_path(txn, self.target)
         if not (found := [one for one in read_all(txn) if (live_path(txn, one) or one.path) == path]):
             raise NotFound("the directory has no schedule")
         for one in found:

@@ -310,7 +310,7 @@ def test_what_comes_on_a_connection_that_another_one_has_replaced_is_not_done() 
 def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     """Where there are no datanodes."""
     service = Service(engine, time.time_ns, Stamps(CLOCK, 600, EXECUTOR).now)
-    asking, nobody = Contexts(sessions.locks.check), cast(Any, SimpleNamespace(shared=lambda *_: None))
+    asking, nobody = Contexts(sessions.locks), cast(Any, SimpleNamespace(shared=lambda *_: None))
     writing = Writing(service, asking, sessions, nobody, nobody, nobody, nobody)
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
     room = cast(Any, SimpleNamespace(check_space=lambda *_: None))

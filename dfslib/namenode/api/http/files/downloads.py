@@ -14,7 +14,6 @@ from dfslib.model import Attr, FileType, InodeId, format_etag
 from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.aliases import alias_of, relative_to
 from dfslib.namenode.access.limits import Limits
-from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.api.http.files.redirect import Popularity, Readers, choose_source, read_start
 from dfslib.namenode.api.http.traffic import SENT_BYTES
 from dfslib.namenode.blocks.context import BlockContext
@@ -22,6 +21,7 @@ from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.operations.by_path.exported import ExportPath
+from dfslib.security.modes import READ, require
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import is_browser, is_https
 from dfslib.transfer.content_answer import plan

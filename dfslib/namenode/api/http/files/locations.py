@@ -18,7 +18,6 @@ from dfslib.model import FILE_SIZE_MAX, Attr, BlockId, Entry, Extent, FileType, 
 from dfslib.namenode.access.aliases import in_tree, named_by
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.access.permissions import READ, require
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.cluster.membership.registry import Registry
@@ -29,6 +28,7 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.steps import LIMITS, Steps
 from dfslib.runtime.clocks import Clock
+from dfslib.security.modes import READ, require
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import Handler
 from dfslib.tree import records, stripes

@@ -56,10 +56,7 @@ def identity_of(
 
 
 def to_of(params: Params, name: str = "to") -> RequestPath:
-    to = params.required(name)
-    if not to.startswith(b"/"):
-        raise InvalidArgument(f"parameter {name!r} must be an absolute path")
-    return parse_target(encode_path(to))
+    return parse_target(encode_path(params.path(name)))
 
 
 def change_of(params: Params) -> AttrChange:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
@@ -25,6 +25,7 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.snapshots import BEFORE_ROLLBACK, Progress, RestorePart, TakeSnapshot
 from dfslib.namenode.operations.volumes import rights
+from dfslib.runtime.clocks import Clock
 from dfslib.transfer.answers import answer_json
 from dfslib.tree import volumes
 from dfslib.tree.operations.targets import naming
@@ -61,14 +62,12 @@ class _Purge(msgspec.Struct):
 
 
 class HistoryChangeRoutes:
-    def __init__(
-        self, engine: MetadataEngine, paths: Paths, service: Service, undo: Undo, monotonic: Callable[[], float]
-    ) -> None:
+    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, undo: Undo, clock: Clock) -> None:
         self._undo = undo
         self._engine = engine
         self._paths = paths
         self._service = service
-        self._monotonic = monotonic
+        self._clock = clock
         self._purges: dict[bytes, tuple[float, _Purge]] = {}
         """The unfinished purges by path, each with the time at which its last request ended."""
 
@@ -148,7 +147,7 @@ class HistoryChangeRoutes:
         is_in_place = tuple(to) == tuple(path.target.path.names)
         if b".." in to:
             raise InvalidArgument("the destination must not contain '..'")
-        until_s = self._monotonic() + _REQUEST_S
+        until_s = self._clock.monotonic_s() + _REQUEST_S
         restored = kept = removed = 0
         token = token or _Token(source.snapshot.generation, None, Stage.NORMAL)
         while token is not None:
@@ -172,7 +171,7 @@ class HistoryChangeRoutes:
                 token = _Token(token.generation, done.position, stage)
             else:
                 token = _Token(token.generation, None, Stage.TIGHT) if stage is Stage.FREEING else None
-            if token is None or self._monotonic() >= until_s:
+            if token is None or self._clock.monotonic_s() >= until_s:
                 break
             await self._paths.recall([part.place.target.path], is_deep=True)
         after = None if token is None else urlsafe_b64encode(msgspec.msgpack.encode(token)).decode()
@@ -181,12 +180,12 @@ class HistoryChangeRoutes:
     async def purge(self, request: web.Request) -> web.Response:
         path, query = await open_path(self._paths, request, is_deep=True)
         Params(query, allowed("DELETE", routes.HISTORY))
-        raw, now_s = path.target.raw, self._monotonic()
+        raw, now_s = path.target.raw, self._clock.monotonic_s()
         with naming(path.target.text):
             ended_s, purge = self._purges.pop(raw, (now_s, None))
             if purge is None or now_s - ended_s > _RESUME_S:
                 purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
-            while not purge.search.is_done and self._monotonic() < now_s + _REQUEST_S:
+            while not purge.search.is_done and self._clock.monotonic_s() < now_s + _REQUEST_S:
                 if files := self._engine.read(purge.search.step):
                     purge.record(*await self._engine.transact(partial(purging.purge, files=files)))
                 await asyncio.sleep(0)
@@ -197,7 +196,7 @@ class HistoryChangeRoutes:
         return answer_json(PurgeBody(purge.files, purge.search.is_done))
 
     def _suspend(self, path: bytes, purge: _Purge) -> None:
-        self._purges[path] = self._monotonic(), purge
+        self._purges[path] = self._clock.monotonic_s(), purge
         if len(self._purges) > _PURGES_MAX:
             del self._purges[next(iter(self._purges))]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from random import Random
 from typing import Final
@@ -15,13 +15,14 @@ from dfslib.errors import AccessDenied, Exported, InvalidArgument, NotADirectory
 from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Rights, is_in_snapshot
 from dfslib.namenode.access.admission import name_of, principal_of
 from dfslib.namenode.access.clients import Clients, require_writing
-from dfslib.namenode.access.permissions import LIST, READ, SEARCH, WRITE, require
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.runtime.audit import audit
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
+from dfslib.security.modes import LIST, READ, SEARCH, WRITE, require
 from dfslib.security.tokens import TOKEN_BYTES, new_token, read_token
 from dfslib.transfer.answers import answer_json
 from dfslib.tree import shared_names, shares
@@ -46,13 +47,11 @@ LINKS_PER_TOKEN_MAX: Final = 1000
 
 
 class ShareRoutes:
-    def __init__(
-        self, engine: MetadataEngine, paths: Paths, clients: Clients, wall_ns: Callable[[], int], chance: Random
-    ) -> None:
+    def __init__(self, engine: MetadataEngine, paths: Paths, clients: Clients, clock: Clock, chance: Random) -> None:
         self._engine = engine
         self._paths = paths
         self._clients = clients
-        self._wall_ns = wall_ns
+        self._clock = clock
         self._chance = chance
         self._creating = asyncio.Lock()
         """Held from counting the links until the new one is stored. Counting in the transaction would delay others."""
@@ -77,8 +76,7 @@ class ShareRoutes:
 
     async def create(self, request: web.Request) -> web.Response:
         params, who = Params(request.rel_url.raw_query_string, allowed("POST", routes.SHARES)), principal_of(request)
-        if not (raw := params.required("path")).startswith(b"/"):
-            raise InvalidArgument("parameter 'path' must be an absolute path")
+        raw = params.path("path")
         ttl_s = params.number("ttl", 1, _TTL_MAX_S) or DEFAULT_TTL_S
         max_bytes = params.number("max_bytes", 1, FILE_SIZE_MAX) or 0
         if params.flag("drop"):
@@ -113,7 +111,7 @@ class ShareRoutes:
             assert key is not None
             if shares.find_share(txn, key.id) is None:
                 break
-        maker, now_s = find_token(txn, who.token) if who.token else None, self._wall_ns() // 10**9
+        maker, now_s = find_token(txn, who.token) if who.token else None, self._clock.wall_ns() // 10**9
         share = ShareRecord(key.id, key.digest, kind, path, attr.ino, "", b"", now_s, now_s + ttl_s, max_bytes)
         if maker is not None:
             expires_s = min(share.expires_s, maker.expires_s or share.expires_s)

@@ -27,7 +27,6 @@ from dfslib.model import Attr, Entry, FileType, is_in_snapshot
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.access.permissions import LIST, READ, require
 from dfslib.namenode.api.http.files.downloads import Downloads, not_modified
 from dfslib.namenode.api.http.files.listing import answer_entries
 from dfslib.namenode.api.http.files.parsing import split_url
@@ -36,6 +35,7 @@ from dfslib.namenode.api.page.app import answer_drop_box
 from dfslib.namenode.api.page.listing import answer_listing, wants_html
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.queries import FindUsable
+from dfslib.security.modes import LIST, READ, require
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import error_response
 from dfslib.tree import keys
