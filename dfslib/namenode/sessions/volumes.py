@@ -16,7 +16,7 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.volumes import joining
-from dfslib.namenode.operations.volumes.changes import PrepareVolume, TakeOver, VolumeOperation, is_missing
+from dfslib.namenode.operations.volumes.changes import PrepareVolume, TakeOver, VolumeOperation
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.runtime.logs import event
@@ -129,12 +129,14 @@ class Volumes:
         return JoinedVolume(use.generation, volume.subdir, directory, use.claims)
 
     async def _prepare(self, request: JoinVolume, context: Context) -> None:
-        """Create the volume's directory if it is missing, and apply the options that its creator could not."""
+        """Create the volume's directory and apply its options, if its creator could not.
+
+        A directory that has existed is not created again: a database would silently start empty.
+        """
         who = context.who
         volume = self._engine.read(partial(joining.mountable, who=who, request=request))
         await self.recall_parents(volume.subdir)
-        is_absent = self._engine.read(lambda txn: is_missing(txn, volumes.locate(txn, volume.subdir)))
-        if who.may_write and (is_absent or not volume.is_prepared):
+        if who.may_write and not volume.is_prepared:
             operation = PrepareVolume(volume.id, who, self.held_leases)
             await self.run(operation, context, sets_quota=volume.size is not None)
 

@@ -90,6 +90,16 @@ def test_overlapping_directories_conflict_after_renames(dfs, hosts, name):
     hosts.mount(f"{name}-new", "beta")
 
 
+def test_moved_directory_is_not_replaced_by_an_empty_one(dfs, hosts, name):
+    top = dfs.create_volume(name).subdir
+    dfs.rename(top, f"{top}-moved")
+    with pytest.raises(NotFound, match=f"moved or deleted.*`dfs volume rm {name}`"):
+        hosts.mount(name)
+    assert not dfs.exists(top)
+    dfs.rename(f"{top}-moved", top)
+    assert hosts.mount(name).directory == dfs.stat(top).ino
+
+
 def test_expired_holder_resumes_unless_another_host_came(dfs, hosts, name):
     top = dfs.create_volume(name).subdir
     dfs.create_volume(f"{name}-inner", subdir=f"{top}/inner", create=True)

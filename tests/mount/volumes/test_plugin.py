@@ -218,6 +218,8 @@ def test_a_volume_stays_the_directory_that_was_opened(
             plugin.driver("Unmount", Name="kept", ID=user)
         assert "symbolic link" in plugin.error("Mount", Name="kept", ID="two")
         tree.rm("/volumes/kept")
+        assert "moved or deleted" in plugin.error("Mount", Name="kept", ID="two")
+        tree.mkdir("/volumes/kept")
         new = Path(plugin.driver("Mount", Name="kept", ID="two")["Mountpoint"])
         assert new != place
         assert plugin.driver("Mount", Name="kept", ID="three")["Mountpoint"] == str(new)

@@ -352,6 +352,8 @@ def require_present(txn: ReadTxn, volume: Volume) -> Site:
     site = volumes.locate(txn, volume.subdir)
     if is_missing(txn, site):
         hint = "use a token that may create it" if volume.create else "check the path, or add the option create=true"
+        if volume.is_prepared:
+            hint = f"it was moved or deleted. Bring it back, or run `{volume.id.command('rm')}` and create a new volume"
         raise NotFound(f"the directory {volume.subdir} of the volume {volume.id.name} does not exist: {hint}")
     return site
 
