@@ -84,15 +84,20 @@ class Watch:
 
     def __init__(self) -> None:
         self.inodes: set[bytes] = set()
+        self.fresh: dict[bytes, Attr] = {}
+        """The copies that the latest step has made. If it was rolled back, other files get their numbers."""
         self.has_changed = False
 
     def observe(self, txn: Txn, operation: Operation) -> None:
         if (staged := getattr(operation, "staged", None)) is not None and staged.watch is self:
             return
-        for key in self.inodes.intersection(txn.writes):
-            old, new = txn.before(key), txn.writes[key]
-            if old is not None and new is not None:  # a removal also changes the directory
-                self.has_changed |= is_modified(records.decode_attr(old), records.decode_attr(new))
+        for key, value in txn.writes.items():
+            if value is None or not (key in self.inodes or key in self.fresh):  # a removal also changes the directory
+                continue
+            if (before := txn.before(key)) is not None:
+                old = records.decode_attr(before)
+                is_watched = key in self.inodes or not is_modified(self.fresh[key], old)
+                self.has_changed |= is_watched and is_modified(old, records.decode_attr(value))
 
     def require_unchanged(self) -> None:
         if self.has_changed:
@@ -130,7 +135,7 @@ class Staged:
         assert self.step is not None
         self.top, self.levels = self.top or self.step.top, self.step.levels
         self.copies |= self.step.copies
-        self.watch.inodes.update(map(keys.inode, self.step.made))  # other files get the numbers of a rolled-back run
+        self.watch.inodes.update(self.watch.fresh)
 
 
 class Stage(Operation, frozen=True):
@@ -148,6 +153,7 @@ class Stage(Operation, frozen=True):
             txn.put(keys.STAGED_MOVES + staged.place.name, records.encode(staged.place.parent))
             copier.top = copier.begin(records.get_attr(txn, staged.source), staged.place.parent, staged.place.name)
         copier.run()
+        staged.watch.fresh = {keys.inode(ino): records.get_attr(txn, ino) for ino in copier.made}
         return Done(None)
 
 
