@@ -34,7 +34,7 @@ def test_a_time_that_no_inode_can_have_is_the_nearest_one(
     assert run([sys.executable, "-c", code], folder) == 2 * f"{expected} {expected}\n"
     with HttpNameNode(cluster.url) as dfs:
         path = f"/{folder.relative_to(mount.path)}/g"
-        dfs.utime(path)
+        dfs.write_bytes(path, b"")
         dfs.utime(path, ns=(wanted, wanted))
         assert (dfs.stat(path).atime_ns, dfs.stat(path).mtime_ns) == (expected, expected)
 

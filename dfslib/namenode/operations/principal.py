@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
+from dfslib.errors import AccessDenied
 from dfslib.model import NodeId, Rights, User
 from dfslib.wire.routes import KEY_CLIENT
 
@@ -61,3 +63,9 @@ class Principal(msgspec.Struct, frozen=True):
 ANYBODY: Final = Principal()
 """An anonymous client. It may do everything until the first token is created, and nothing after that."""
 THE_CLUSTER: Final = Principal(is_trusted=True)
+
+
+def require_removable(path: Sequence[bytes], scope: Sequence[bytes]) -> None:
+    """Raise AccessDenied if a literal path is the root, a token's directory `scope`, or one of its ancestors."""
+    if tuple(scope[: len(path)]) == tuple(path):
+        raise AccessDenied("the root, or the directory that the token is limited to, cannot be removed")

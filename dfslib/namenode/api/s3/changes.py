@@ -7,13 +7,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, Exists, InvalidArgument, NotEmpty, NotPermitted
+from dfslib.errors import Exists, InvalidArgument, NotEmpty, NotPermitted
 from dfslib.model import FileType, InodeId
 from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
 from dfslib.namenode.operations.by_path.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import apply_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
+from dfslib.namenode.operations.principal import require_removable
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
@@ -62,8 +63,7 @@ class DeleteBucket(PathOperation, frozen=True):
         bucket = get_bucket(txn, self.place.target.bucket)
         if bucket.is_linked:
             raise NotPermitted("this bucket is a link to a directory: remove it with `dfs s3 bucket unlink`")
-        if bucket.path == self.scope:
-            raise AccessDenied("a key cannot remove the directory that it is limited to")
+        require_removable(bucket.path, self.scope)
         _require_no_objects(txn, bucket.attr.ino)
         buckets.put_settings(txn, bucket.attr.ino, buckets.BucketSettings())
         remove_name(txn, Location(bucket.attr.parent, bucket.path[-1], bucket.attr), RemovalKind.TREE, now_ns)

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, ConditionFailed, Exists, NotPermitted
+from dfslib.errors import ConditionFailed, Exists, NotPermitted
 from dfslib.model import InodeId
 from dfslib.namenode.access.bounds import is_inside
 from dfslib.namenode.api.webdav import changes
@@ -25,7 +25,7 @@ from dfslib.namenode.operations.by_path.literal import (
 )
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.principal import Principal, require_removable
 from dfslib.tree.operations.names import RemovalKind
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.projects import find_project
@@ -79,8 +79,7 @@ def _operation(call: objects.Delete | wire.Change, who: Principal, locks: Locks)
     names = place.target.path.names
     match call:
         case objects.Delete():
-            if is_inside(who.path, names):
-                raise AccessDenied("the root, or the directory that the token is limited to, cannot be removed")
+            require_removable(names, who.path)
             return Delete(place, RemovalKind.TREE, locks)
         case wire.MakeCollection():
             if is_inside(who.path[:-1], names):
