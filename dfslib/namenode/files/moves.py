@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from random import Random
 
 from msgspec.structs import replace
@@ -14,10 +14,12 @@ from dfslib.namenode.operations.by_path.crossing import (
     Discard,
     MayBeWritten,
     Mounts,
+    MovedAway,
     Stage,
     Staged,
     TooLarge,
     find_staged,
+    has_detached_trees,
 )
 from dfslib.namenode.operations.context import INTERNAL, Context
 from dfslib.namenode.operations.service import Service
@@ -36,6 +38,8 @@ class Moves:
         self._mounts = mounts
         self._chance = chance
         self._staging: set[Named] = set()
+        self._moved = ExitStack()
+        """Holds the `MovedAway` observers of finished moves until their sources are freed."""
 
     async def run(self, move: Move, context: Context) -> Done:
         move = replace(move, mounts=self._mounts)
@@ -46,9 +50,12 @@ class Moves:
             staged = Staged(large.source, Named(large.target_parent, name))
         self._staging.add(staged.place)
         try:
-            with self._service.observed_by(staged.watch):
+            with self._service.observed_by(staged.watch), ExitStack() as guard:
                 await self._stage(staged, context)
-                return await self._apply(replace(move, staged=staged), context)
+                guard.enter_context(self._service.observed_by(MovedAway(staged)))
+                done = await self._apply(replace(move, staged=staged), context)
+                self._moved.push(guard.pop_all())
+                return done
         finally:
             self._staging.remove(staged.place)
             with suppress(DfsError):  # the periodic job tries again, and reports the error
@@ -73,6 +80,8 @@ class Moves:
 
     async def discard_abandoned(self) -> None:
         """Remove the copies of moves that have failed, also under an earlier namenode."""
+        if not self._engine.read(has_detached_trees):
+            self._moved.close()
         for place in self._engine.read(find_staged):
             if place not in self._staging:
                 await self._service.run(Discard(place), INTERNAL)

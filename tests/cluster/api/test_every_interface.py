@@ -457,6 +457,22 @@ def test_a_program_cannot_create_files_in_a_directory_that_has_crossed_a_border(
     assert seen >= {("deleted", place.at("tree")), ("created", place.at("team/tree"))}
 
 
+@pytest.mark.slow
+def test_a_program_cannot_write_in_the_source_of_a_large_move(place: Place, tmp_path: Path) -> None:
+    top = place.via("mount").top
+    place.dfs.mkdir_project(place.at("team"))
+    make_tree(place.dfs, tmp_path / "tree", place.at("tree"), 4000)
+    directory = os.open(top / "tree/sub", os.O_RDONLY)
+    try:
+        place.via("http").move("tree", "team/tree")
+        with pytest.raises(OSError, match=r"No such file|Stale file handle"):
+            os.close(os.open("late", os.O_CREAT | os.O_WRONLY, dir_fd=directory))
+    finally:
+        os.close(directory)
+    (top / "team/tree/sub/late").write_bytes(b"kept")
+    assert place.dfs.read_bytes(place.at("team/tree/sub/late")) == b"kept"
+
+
 def test_a_long_file_moves_while_a_mount_has_it_cached(place: Place) -> None:
     top, http = place.via("mount").top, place.via("http")
     place.dfs.mkdir_project(place.at("team"))

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import CrossesProjects
+from dfslib.errors import CrossesProjects, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.operations.by_path.contents import EXTENTS_MAX
@@ -84,6 +84,8 @@ class Watch:
 
     def __init__(self) -> None:
         self.inodes: set[bytes] = set()
+        self.sources: set[bytes] = set()
+        """Those of `inodes` that cease to exist with the move."""
         self.fresh: dict[bytes, Attr] = {}
         """The copies that the latest step has made. If it was rolled back, other files get their numbers."""
         self.has_changed = False
@@ -138,6 +140,25 @@ class Staged:
         self.watch.inodes.update(self.watch.fresh)
 
 
+class MovedAway:
+    """Refuses changes in the source of a large move once it has moved. Implements `service.Observer`.
+
+    The old tree is freed in the background, and until then a program whose working directory is in it could still write
+    there, and lose that.
+    """
+
+    def __init__(self, staged: Staged) -> None:
+        self._sources = staged.watch.sources
+        self._unfinished = keys.STAGED_MOVES + staged.place.name
+
+    def observe(self, txn: Txn, operation: Operation) -> None:
+        for key, value in txn.writes.items():
+            if value is None or key not in self._sources or txn.before(self._unfinished) is not None:
+                continue
+            if (old := txn.before(key)) and is_modified(records.decode_attr(old), records.decode_attr(value)):
+                raise NotFound("this was moved to another project: open it again by its new path")
+
+
 class Stage(Operation, frozen=True):
     """Copy the next entries and extents of a large move. Raises CrossesProjects if it cannot succeed."""
 
@@ -175,6 +196,11 @@ def find_staged(txn: ReadTxn) -> list[Named]:
         Named(msgspec.msgpack.decode(parent, type=InodeId), key.removeprefix(keys.STAGED_MOVES))
         for key, parent in txn.scan(keys.STAGED_MOVES, prefix_end(keys.STAGED_MOVES))
     ]
+
+
+def has_detached_trees(txn: ReadTxn) -> bool:
+    """Return whether any removed tree has yet to be freed."""
+    return any(records.scan_state(txn, keys.DETACHED))
 
 
 def move_across(
@@ -244,7 +270,9 @@ class _Copier:
             return link(txn, copy, parent, name, self._now_ns).ino
         if source.is_dir and (record := self._records.find(source.ino)) is not None:
             raise _refusal(f"a directory in it has {record}, which a copy would lack")
-        self._watch.inodes.add(keys.inode(source.ino))
+        self._watch.inodes.add(key := keys.inode(source.ino))
+        if source.is_dir or source.nlink == 1:
+            self._watch.sources.add(key)
         new = NewInode(
             type=source.type, mode=0o700, rdev=source.rdev, target=source.target, replication=source.replication
         )
