@@ -33,6 +33,7 @@ from dfslib.vfs.writeback.lost_found import LostFound, look
 from dfslib.wire import local, objects
 from dfslib.wire import session as wire
 from dfslib.wire.routes import HEADER_PASS
+from dfslib.wire.volumes import KeepAlive
 from tests.cluster.api.test_sessions import Client, Outcome, Push
 from tests.cluster.harness.admin_token import make_admin
 from tests.cluster.harness.real_cluster import LOCAL_SOCKETS, Cluster, MakeCluster, wait_until
@@ -86,7 +87,7 @@ def operations(own: list[InodeId], others: list[InodeId], blocks: list[BlockId])
             wire.Step(wire.Unlink(number(), b"small"), 1, number()),
         ][: chance.randrange(1, 3)],
     }
-    kinds = [kind for kind in get_args(wire.Operation) if kind not in (wire.Goodbye, wire.Transferred)]
+    kinds = [kind for kind in get_args(wire.Operation) if kind not in (wire.Goodbye, wire.Transferred, KeepAlive)]
     for _ in range(TIMES):
         for kind in chance.sample(kinds, len(kinds)):
             given: dict[str, Any] = {}

@@ -15,6 +15,7 @@ from msgspec import inspect
 from dfslib.version import PROTOCOL_VERSION
 from dfslib.wire import messages
 from dfslib.wire import session as wire
+from dfslib.wire.volumes import KeepAlive
 from tests.cluster.api.test_sessions import Client
 from tests.cluster.harness.plain_http import call
 from tests.cluster.harness.real_cluster import Cluster
@@ -23,7 +24,7 @@ from tests.cluster.harness.stranger import Stranger
 EDGES = [0, 1, 2, 3, 255, 4096, 1 << 26, 1 << 31, 1 << 32, 1 << 60, (1 << 63) - 1, 1 << 63, (1 << 64) - 1]
 INTEGERS = st.sampled_from([*EDGES, -1, -2, -(1 << 63)])
 BYTES = st.sampled_from([b"", b"a", b"b", b".", b"..", b"a/b", b"\0", b"user.a", b"x" * 255, b"x" * 256, b"y" * 5000])
-UNANSWERED = (wire.Goodbye, wire.Transferred)
+UNANSWERED = (wire.Goodbye, wire.Transferred, KeepAlive)
 """These get no answer."""
 
 
