@@ -83,16 +83,16 @@ def test_a_secret_closes_the_join_port(closed, tmp_path):
 
 
 def test_a_public_up_logs_its_user_in_once(tmp_path):
-    tokens, port = set(), []
+    tokens, port = set(), 0
     for _ in range(2):
-        up = Up(tmp_path, "--host", "0.0.0.0", "--public-host", "127.0.0.2", "--datanodes", "1", *port)
+        up = Up(tmp_path, "--host", "0.0.0.0", "--public-host", "127.0.0.2", "--datanodes", "1", port=port)
         try:
-            port = port or ["--port", str(up.port)]
+            port = up.port
             *_, create, login = [up.output.readline().decode() for _ in range(5)]
-            assert login.split()[1:4] == ["dfs", "login", f"127.0.0.2:{port[1]}"]
+            assert login.split()[1:4] == ["dfs", "login", f"127.0.0.2:{port}"]
             for host in ("localhost", "127.0.0.1", "127.0.0.2"):
-                assert ask(f"{host}:{port[1]}", "ls").returncode == 0
-                tokens.add(logins.find(f"http://{host}:{port[1]}/").token)
+                assert ask(f"{host}:{port}", "ls").returncode == 0
+                tokens.add(logins.find(f"http://{host}:{port}/").token)
             printed = subprocess.run([*DFS, *create.split()[2:]], capture_output=True, text=True, timeout=DEADLINE_S)
             assert re.fullmatch(r"dfs_\S+\n", printed.stdout)
             up.process.send_signal(signal.SIGTERM)
