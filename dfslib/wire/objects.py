@@ -81,6 +81,8 @@ class Acl(enum.StrEnum):
 
     PRIVATE = "private"
     PUBLIC_READ = "public-read"
+    CLOSED = "closed"
+    """Private also in a bucket that all users share. It is that of a copy whose source not all users may read."""
 
 
 class Description(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -84,7 +84,7 @@ def is_portable(xattr: bytes) -> bool:
     """Whether copies preserve an extended attribute. DFS's own settings and SELinux labels are not copied."""
     if xattr.startswith(b"system."):
         return xattr.startswith(b"system.posix_acl_")
-    if xattr == b"user.dfs.object":  # an S3 object's headers and tags are the user's data, not a setting
+    if xattr in (b"user.dfs.object", b"user.dfs.private"):  # an S3 object's headers, tags and ACL are no settings
         return True
     is_setting = xattr.startswith((b"user.dfs.", b"trusted.dfs.")) or xattr == b"security.selinux"
     return not is_setting and xattr.startswith((b"user.", b"trusted.", b"security."))

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import stat
 from typing import Final
 
 from aiohttp import web
 
+from dfslib.errors import AccessDenied
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import documents
 from dfslib.gateway.s3.bodies import read_bytes
@@ -46,12 +46,20 @@ async def get_acl(cluster: Cluster, request: Request) -> web.Response:
         raise S3Error("AccessDenied", "the request is not signed")
     is_public = (await find_bucket(cluster, request)).is_public
     if request.name.key:
-        found = await cluster.namenode.call(request.caller, wire.Find(request.name), wire.Found)
-        is_public = is_public and bool(found.attr.mode & stat.S_IROTH)
+        await cluster.namenode.call(request.caller, wire.Find(request.name), wire.Found)
+        is_public = is_public and await _may_anyone_read(cluster, request.name)
     grants = [_grant("CanonicalUser", OWNER, "FULL_CONTROL")]
     if is_public:
         grants.append(_grant("Group", fields(URI=_ALL_USERS), "READ"))
     return document("AccessControlPolicy", fields(Owner=OWNER), element("AccessControlList", *grants))
+
+
+async def _may_anyone_read(cluster: Cluster, name: wire.Name) -> bool:
+    try:
+        await cluster.namenode.call(wire.Caller(), wire.Find(name), wire.Found)
+    except AccessDenied:
+        return False
+    return True
 
 
 def _grant(kind: str, grantee: Xml, permission: str) -> Xml:

@@ -46,7 +46,7 @@ _UNSUPPORTED: Final = {
 """The features that headers with these prefixes ask for."""
 _UNSUPPORTED_PREFIXES: Final = tuple(_UNSUPPORTED)
 _ONLY: Final = {
-    "x-amz-acl": (*Acl, "bucket-owner-full-control", "bucket-owner-read"),
+    "x-amz-acl": (Acl.PRIVATE, Acl.PUBLIC_READ, "bucket-owner-full-control", "bucket-owner-read"),
     "x-amz-storage-class": ("STANDARD", "REDUCED_REDUNDANCY"),
     "x-amz-bucket-object-lock-enabled": ("false", "False"),
     "x-amz-object-ownership": ("BucketOwnerEnforced", "BucketOwnerPreferred"),

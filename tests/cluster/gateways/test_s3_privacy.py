@@ -92,13 +92,47 @@ def test_private_object_of_nobody_is_not_public(site: Bucket, dfs: HttpNameNode)
 
 def test_private_object_stays_open_to_the_group_of_a_shared_directory(bucket: Bucket, dfs: HttpNameNode) -> None:
     dfs.chown(bucket.path, 0, 500)
-    dfs.chmod(bucket.path, 0o2775)
+    dfs.chmod(bucket.path, 0o2770)
     ann, bob = (bucket.with_key(dfs.create_s3_key(uid=uid, groups=[500])) for uid in (1000, 1001))
     ann.put("key", b"ann", ACL="private")
     assert (bob.get("key"), access_of(dfs, f"{bucket.path}/key")) == (b"ann", (1000, 0o640))
     dfs.chmod(f"{bucket.path}/key", 0o664)
     bob.put("key", b"bob", ACL="private")
     assert (ann.get("key"), access_of(dfs, f"{bucket.path}/key")) == (b"bob", (1000, 0o660))
+
+
+def test_private_write_to_a_shared_bucket_is_open_to_users_but_never_public(bucket: Bucket, dfs: HttpNameNode) -> None:
+    dfs.chmod(bucket.path, 0o755)
+    other = bucket.with_key(dfs.create_s3_key(uid=2002))
+    bucket.put("open", b"x")
+    bucket.put("secret/put", b"x", ACL="private")
+    bucket.copy_object(Key="secret/copy", CopySource=f"{bucket.name}/secret/put")
+    upload = bucket.begin("secret/parts", ACL="private")
+    bucket.complete(upload, [bucket.part(upload, 1, b"x")])
+    dfs.cp(f"{bucket.path}/secret/put", f"{bucket.path}/secret/restored", archive=True)
+    secrets = bucket.listed(Prefix="secret")
+    assert [other.get(key) for key in secrets] == [b"x"] * 4
+    dfs.set_bucket_public(bucket.name)
+    assert {(unsigned(bucket, key), len(bucket.get_object_acl(Key=key)["Grants"])) for key in secrets} == {(403, 1)}
+    for query in ("", "?delimiter=/"):
+        listing = call(bucket.gateway.url, "GET", f"/{bucket.name}{query}").body
+        assert (b">open<" in listing, b"secret" in listing) == (True, False), query
+    assert error_of(other.put_object_acl, Key="secret/put", ACL="public-read") == DENIED
+    bucket.put_object_acl(Key="secret/put", ACL="public-read")
+    assert (unsigned(bucket, "secret/put"), len(bucket.get_object_acl(Key="secret/put")["Grants"])) == (200, 2)
+
+
+def test_closed_object_and_its_copies_stay_closed_in_a_shared_bucket(bucket: Bucket, dfs: HttpNameNode) -> None:
+    dfs.chmod(bucket.path, 0o755)
+    bucket.put("key", b"x")
+    bucket.put_object_acl(Key="key", ACL="private")
+    bucket.put("key", b"x", ACL="private")
+    bucket.copy_object(Key="copy", CopySource=f"{bucket.name}/key", ACL="private")
+    upload = bucket.begin("parts", ACL="private")
+    part = bucket.upload_part_copy(**upload, PartNumber=1, CopySource=f"{bucket.name}/key")["CopyPartResult"]
+    bucket.complete(upload, [{"PartNumber": 1, "ETag": part["ETag"]}])
+    other = bucket.with_key(dfs.create_s3_key(uid=2002))
+    assert [error_of(other.get_object, Key=key) for key in ("key", "copy", "parts")] == [DENIED] * 3
 
 
 def test_new_bucket_is_open_to_other_users_only_while_it_is_public(bucket: Bucket, dfs: HttpNameNode) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 from dfslib.errors import AccessDenied, InvalidArgument, NameTooLong, NoSuchBucket, NotADirectory, NotFound
 from dfslib.model import NAME_MAX, PATH_MAX, Attr, FileType, InodeId, User
 from dfslib.namenode.operations.by_path.descriptions import derived_etag, describe, is_object
-from dfslib.namenode.operations.by_path.object_access import ANYONE, is_world_readable
+from dfslib.namenode.operations.by_path.object_access import ANYONE, is_publishable
 from dfslib.security.modes import LIST, READ, may, require
 from dfslib.tree import keys, records
 from dfslib.tree.exports import require_entries
@@ -96,7 +96,7 @@ def _has_keys(txn: ReadTxn, top: InodeId) -> tuple[bool, int]:
             if (dentry := next(levels[-1], None)) is None:
                 levels.pop()
                 continue
-            if is_unsigned and not is_world_readable(records.named_attr(txn, dentry.ino)):
+            if is_unsigned and not is_publishable(txn, records.named_attr(txn, dentry.ino)):
                 examined += 1
                 continue
             if dentry.type is not FileType.DIRECTORY or txn.get(keys.export(dentry.ino)) is not None:
@@ -112,10 +112,9 @@ def _listed(txn: ReadTxn, key: bytes, dentry: Dentry, user: User | None) -> List
     attr = records.named_attr(txn, dentry.ino)
     if (attr.is_dir and not may(user, attr, LIST)) or not is_object(txn, attr):
         return None
-    is_readable = may(user, attr, READ)
-    if not is_readable and user == ANYONE:  # the name of a private object is private too
+    if user == ANYONE and not is_publishable(txn, attr):  # the name of a private object is private too
         return None
-    etag = describe(txn, attr).etag if is_readable else derived_etag(attr)  # an MD5 reveals content
+    etag = describe(txn, attr).etag if may(user, attr, READ) else derived_etag(attr)  # an MD5 reveals content
     return Listed(key, etag, 0 if attr.is_dir else attr.size, attr.mtime_ns)
 
 

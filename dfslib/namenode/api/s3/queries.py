@@ -6,10 +6,12 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
+from dfslib.errors import AccessDenied
 from dfslib.namenode.access.bounds import is_inside
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.descriptions import describe, find_parts
 from dfslib.namenode.operations.by_path.literal import get_bucket
+from dfslib.namenode.operations.by_path.object_access import ANYONE, is_publishable
 from dfslib.namenode.operations.queries import locate_blocks
 from dfslib.security.modes import LIST, READ, SEARCH, may, require
 from dfslib.tree import buckets, records
@@ -74,7 +76,9 @@ class Find(Query[wire.Found], frozen=True):
 
     def read(self, txn: ReadTxn) -> wire.Found:
         call, attr = self.call, self.place.attr(txn)
-        require(user_of(txn), attr, READ)
+        require(user := user_of(txn), attr, READ)
+        if user == ANYONE and not is_publishable(txn, attr):
+            raise AccessDenied
         description = describe(txn, attr)
         parts = find_parts(txn, attr, description) if call.with_parts else None
         end = 0 if attr.is_dir else min(call.end, attr.size)

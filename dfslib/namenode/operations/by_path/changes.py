@@ -26,7 +26,7 @@ from dfslib.namenode.operations.by_path.crossing import Mounts, Staged, move_acr
 from dfslib.namenode.operations.by_path.descriptions import put_description
 from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.locks import Locks
-from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl
+from dfslib.namenode.operations.by_path.object_access import acl_of_write, apply_acl
 from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_prefixes
 from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
 from dfslib.security.modes import SEARCH, WRITE, require
@@ -140,7 +140,7 @@ class Put(Store, frozen=True, kw_only=True):
         location = find_target(txn, self.place, now_ns) if self.parents else self.place.entry(txn)
         if self.locks is not None:
             self.locks.require_writable(txn, location)
-        acl = self.acl or acl_of_copy(txn, self.content)
+        acl = acl_of_write(txn, self.acl, self.content)
         attr = write_file(txn, location, new, now_ns, replication=self.replication)
         if acl is not None:
             bucket = get_bucket(txn, self.place.target.bucket)

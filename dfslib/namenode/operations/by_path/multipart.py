@@ -21,7 +21,7 @@ from dfslib.tree.operations.operation import user_of
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.uploads import Upload, get_upload, scan_uploads
-from dfslib.wire.objects import Acl, Multipart, Part
+from dfslib.wire.objects import Multipart, Part
 
 SLOT_BYTES: Final = 8 << 30
 """More than the largest part, and a multiple of the chunk size."""
@@ -46,7 +46,7 @@ _decode_part: Final = msgspec.msgpack.Decoder(Part).decode
 
 def put_multipart(txn: Txn, ino: InodeId, place: ByPath, nonce: bytes, settings: Multipart) -> None:
     txn.put(keys.xattr(ino, _TARGET), records.encode(_target_at(txn, place, nonce)))
-    txn.put(keys.xattr(ino, _SETTINGS), records.encode(settings))
+    put_settings(txn, ino, settings)
 
 
 def find_target(txn: ReadTxn, ino: InodeId) -> Target | None:
@@ -59,10 +59,8 @@ def get_settings(txn: ReadTxn, ino: InodeId) -> Multipart:
     return _decode_settings(txn.get(keys.xattr(ino, _SETTINGS)) or b"")
 
 
-def set_default_acl(txn: Txn, ino: InodeId, acl: Acl) -> None:
-    """Give an upload an ACL, unless it has one."""
-    if (settings := get_settings(txn, ino)).acl is None:
-        txn.put(keys.xattr(ino, _SETTINGS), records.encode(msgspec.structs.replace(settings, acl=acl)))
+def put_settings(txn: Txn, ino: InodeId, settings: Multipart) -> None:
+    txn.put(keys.xattr(ino, _SETTINGS), records.encode(settings))
 
 
 def find_upload(txn: ReadTxn, place: ByPath, upload: Upload) -> Attr:

@@ -1,6 +1,9 @@
 """What S3's canned ACLs mean for a file. They are kept in its mode, so every interface and every copy obeys them.
 
 An unsigned request acts as `ANYONE`, so a public bucket shows only the files that all users may read.
+
+Some clients send `private` with every write, and in S3 it takes away nothing that the bucket grants. So in a bucket
+that is open to all users but not public, such a write keeps the mode, and only marks the file as never to be public.
 """
 
 from __future__ import annotations
@@ -10,26 +13,34 @@ from typing import Final
 
 from dfslib.model import ID_MAX, Attr, User
 from dfslib.namenode.operations.by_path.contents import Copied, Source
-from dfslib.security.modes import READ, may
-from dfslib.tree import records
+from dfslib.security.modes import READ, SEARCH, may
+from dfslib.tree import keys, records
 from dfslib.tree.attrs import AttrChange, set_attrs
-from dfslib.tree.buckets import Bucket, owner_below
+from dfslib.tree.buckets import Bucket, get_settings, owner_below
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.operation import unrestricted, user_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.xattr import remove_xattr
 from dfslib.wire.objects import Acl
 
 ANYONE: Final = User(ID_MAX + 1, ID_MAX + 1)
 """A user whose ids no file or ACL has. `nobody` would not do, because some programs run and own files as that user."""
+_PRIVATE: Final = b"user.dfs.private"
 
 
-def is_world_readable(attr: Attr) -> bool:
-    return may(ANYONE, attr, READ)
+def is_publishable(txn: ReadTxn, attr: Attr) -> bool:
+    """Return whether unsigned requests may read an object if its bucket is public."""
+    return may(ANYONE, attr, READ) and (attr.is_dir or txn.get(keys.xattr(attr.ino, _PRIVATE)) is None)
 
 
-def acl_of_copy(txn: ReadTxn, content: Source) -> Acl | None:
-    """Return the ACL of an object whose request names none. A copy of a private object is private too."""
-    return Acl.PRIVATE if isinstance(content, Copied) and not is_world_readable(content.place.attr(txn)) else None
+def acl_of_write(txn: ReadTxn, requested: Acl | None, content: Source) -> Acl | None:
+    """Return the ACL of a written object. A copy is as private as its source, unless it is requested to be public."""
+    if not isinstance(content, Copied) or requested not in (None, Acl.PRIVATE):
+        return requested
+    source = content.place.attr(txn)
+    if not may(ANYONE, source, READ):
+        return Acl.CLOSED
+    return requested if is_publishable(txn, source) else Acl.PRIVATE
 
 
 def apply_acl(txn: Txn, bucket: Bucket, location: Location, acl: Acl, now_ns: int, *, is_written: bool) -> Attr:
@@ -40,7 +51,12 @@ def apply_acl(txn: Txn, bucket: Bucket, location: Location, acl: Acl, now_ns: in
     """
     attr = location.attr
     assert attr is not None
+    if acl is Acl.PRIVATE and is_written and _is_open_to_users_only(txn, bucket):
+        unrestricted(txn).put(keys.xattr(attr.ino, _PRIVATE), b"")
+        return attr
     if acl is Acl.PUBLIC_READ:
+        if txn.get(keys.xattr(attr.ino, _PRIVATE)) is not None:
+            attr = remove_xattr(txn, attr.ino, _PRIVATE, now_ns)
         change = AttrChange(mode=attr.mode | stat.S_IROTH)
     else:
         directory = records.get_attr(txn, location.parent)
@@ -50,3 +66,7 @@ def apply_acl(txn: Txn, bucket: Bucket, location: Location, acl: Acl, now_ns: in
         txn = unrestricted(txn) if is_written else txn
     is_same = change.mode == attr.mode and change.uid in (None, attr.uid)
     return attr if is_same else set_attrs(txn, attr.ino, change, now_ns)
+
+
+def _is_open_to_users_only(txn: ReadTxn, bucket: Bucket) -> bool:
+    return may(ANYONE, bucket.attr, SEARCH) and not get_settings(txn, bucket.attr.ino).is_public

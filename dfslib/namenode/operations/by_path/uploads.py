@@ -16,7 +16,7 @@ from dfslib.namenode.operations.by_path.changes import PathOperation, Put, Store
 from dfslib.namenode.operations.by_path.contents import read_source
 from dfslib.namenode.operations.by_path.literal import absolute
 from dfslib.namenode.operations.by_path.multipart import find_upload
-from dfslib.namenode.operations.by_path.object_access import acl_of_copy
+from dfslib.namenode.operations.by_path.object_access import acl_of_write
 from dfslib.tree import content, projects, records
 from dfslib.tree.operations.operation import Done
 from dfslib.tree.transactions.engine import ReadTxn, Txn
@@ -76,8 +76,9 @@ class WritePart(Store, frozen=True, kw_only=True):
                 raise InvalidArgument("the part does not have the stated size, or is too large")
             if old_size := multipart.size_of_part(txn, file.ino, self.part.number):
                 content.punch(txn, file.ino, self.offset, self.offset + old_size, now_ns)
-            if (acl := acl_of_copy(txn, self.content)) is not None:
-                multipart.set_default_acl(txn, file.ino, acl)
+            settings = multipart.get_settings(txn, file.ino)
+            if (acl := acl_of_write(txn, settings.acl, self.content)) is not settings.acl:
+                multipart.put_settings(txn, file.ino, replace(settings, acl=acl))
             multipart.put_part(txn, file.ino, replace(self.part, time_ns=now_ns))
         new.add_blocks(txn)
         attr = content.write_content(txn, file.ino, self.offset, new.pieces, now_ns)
