@@ -1,16 +1,22 @@
-"""Finds the files whose data cannot be read, so that a sync does not take them for good copies."""
+"""Finds the files whose data cannot be read, so that no sync takes them for good copies, and no copy shares them."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable
 from functools import partial
+from typing import Final
 
+from dfslib.errors import InputOutput
 from dfslib.model import Attr, BlockId, FileType, InodeId, NodeId
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.clocks import Clock
 from dfslib.tree import holders, keys, records, stripes
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+
+_POLL_S: Final = 0.05
+_POLLS: Final = 100
+"""After a start or failover, the datanodes get five seconds to rejoin, as for a write."""
 
 
 class LostFiles:
@@ -23,10 +29,27 @@ class LostFiles:
 
     async def among(self, entries: Iterable[Attr]) -> list[InodeId] | None:
         """Return the lost files among `entries`, or None if the indexes show that the cluster has none at all."""
-        readable = {node.id for node in self._registry.readable(self._clock.monotonic_s())}
-        if self._engine.read(partial(_has_every_block, readable)):
+        if self._engine.read(partial(_has_every_block, self._readable())):
             return None
-        files = [attr.ino for attr in entries if attr.type is FileType.FILE]
+        lost = [attr.ino for attr in entries if attr.type is FileType.FILE]
+        for _ in range(_POLLS):
+            is_final = not self._registry.may_come_back(self._clock.monotonic_s())
+            lost = await self._lost_of(lost)
+            if is_final or not lost:
+                break
+            await asyncio.sleep(_POLL_S)
+        return lost
+
+    async def require_none(self, sources: Iterable[Attr]) -> None:
+        """Raise InputOutput if the source of a copy is lost, so that it never replaces a good file."""
+        if await self.among(sources):
+            raise InputOutput("cannot copy the file: its data is on no reachable datanode; see dfs status")
+
+    def _readable(self) -> set[NodeId]:
+        return {node.id for node in self._registry.readable(self._clock.monotonic_s())}
+
+    async def _lost_of(self, files: list[InodeId]) -> list[InodeId]:
+        readable = self._readable()
         return await asyncio.to_thread(
             self._engine.read_long, lambda txn: [ino for ino in files if _is_lost(txn, ino, readable)]
         )

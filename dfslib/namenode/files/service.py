@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from dfslib.errors import (
     DfsError,
     Exported,
-    InputOutput,
     InvalidArgument,
     IsADirectory,
     NotADirectory,
@@ -24,14 +23,14 @@ from dfslib.errors import (
     Stale,
     Unavailable,
 )
-from dfslib.model import Attr, InodeId
+from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.files.bodies import BodyStore, Stored
 from dfslib.namenode.files.moves import Moves
 from dfslib.namenode.files.uploads import Uploads
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.operations.by_path.changes import Copy, Delete, FindWritable, Move, Overwrite, Put, Store, Writable
-from dfslib.namenode.operations.by_path.contents import Assemble, Assembled, Copied, TooLong
+from dfslib.namenode.operations.by_path.contents import Assemble, Assembled, Copied, Joined, TooLong
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.by_path.uploads import AbortUpload
 from dfslib.namenode.operations.context import INTERNAL, Context
@@ -68,8 +67,8 @@ class FileService:
         """Apply a change that has no body. A tree that it removes goes into an automatic snapshot first."""
         if (tree := _removed_tree(operation)) is not None:
             context = replace(context, prepare=partial(self._undo.before_delete, context, tree))
-        if (source := _copied(operation)) is not None and await self._lost.among(self._attr_of(source, context)):
-            raise InputOutput("cannot copy the file: its data is on no reachable datanode; see dfs status")
+        if (source := _shared(operation)) is not None:
+            await self._lost.require_none(self._attr_of(source, context))
         if isinstance(operation, Move):
             return await self._moves.run(operation, context)
         try:
@@ -78,10 +77,13 @@ class FileService:
             assert isinstance(operation, Put | Copy)
             return await self._assemble(operation, long, context)
 
-    def _attr_of(self, source: ByPath, context: Context) -> Iterator[Attr]:
+    def _attr_of(self, source: ByPath | Upload, context: Context) -> Iterator[Attr]:
         """Yield the source of a copy, if it can be found. Otherwise the copy itself reports why not."""
         with suppress(DfsError):
-            yield self.service.look(GetAttr(source), context)
+            if isinstance(source, Upload):
+                yield Attr(source.ino, FileType.FILE, 0)
+            else:
+                yield self.service.look(GetAttr(source), context)
 
     async def admit(self, operation: Store, size: int, context: Context, *, is_staged: bool) -> Writable:
         """Raise the errors that are certain for a body of `size` bytes (0 if unknown) that arrives in other requests.
@@ -140,8 +142,11 @@ class FileService:
                 await self.service.run(AbortUpload(place, step.upload), INTERNAL)
 
 
-def _copied(operation: Operation) -> ByPath | None:
+def _shared(operation: Operation) -> ByPath | Upload | None:
+    """Return the file or the multipart upload whose blocks an operation takes over without reading them."""
     if isinstance(operation, Store):
+        if isinstance(operation.content, Joined):
+            return operation.content.upload
         return operation.content.place if isinstance(operation.content, Copied) else None
     return operation.source if isinstance(operation, Copy) else None
 

@@ -121,3 +121,22 @@ async def test_the_timeout_does_not_begin_anew_when_the_last_datanode_goes(scene
     scene.kill(other)
     await sleep(10)
     assert isinstance(reading.exception(), Unknown)
+
+
+@scenario(3, 1, DFS_REPLICATION="1")
+async def test_a_copy_waits_for_a_holder_to_rejoin_a_restarted_namenode(scene: Scene) -> None:
+    await scene.write("/file", CONTENT)
+    (holder,) = (one for one in scene.datanodes if blocks(one))
+    scene.kill(holder)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+
+    async def is_open() -> bool:
+        return (await scene.call("HEAD", "/fs/file")).status == 200
+
+    await scene.until(is_open, "the namenode serves")
+    copying = create_task(scene.call("POST", "/fs/file?op=copy&to=/copy"))
+    await sleep(0.5)
+    holder.start()
+    assert (await copying).status == 201
+    assert await scene.read("/copy") == CONTENT

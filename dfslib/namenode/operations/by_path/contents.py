@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from dfslib.errors import InputOutput, InvalidArgument, SourceChanged
-from dfslib.model import Attr, BlockId, BlockRef, Extent, InodeId
+from dfslib.errors import InvalidArgument, SourceChanged
+from dfslib.model import Attr, BlockRef, Extent, InodeId
 from dfslib.namenode.operations.by_path.multipart import SLOT_BYTES, find_upload, slot_of
 from dfslib.security.modes import READ, require
-from dfslib.tree import content, extents, keys, records
+from dfslib.tree import content, extents, records
 from dfslib.tree.deferred import add_deferred
 from dfslib.tree.operations.contents import Deferred
 from dfslib.tree.operations.operation import Done, Operation, user_of
@@ -160,18 +160,8 @@ def read_spans(txn: ReadTxn, ino: InodeId, spans: Sequence[range], at: int, limi
         found, rest = content.read_some(txn, ino, start, span.stop, limit - len(pieces)) if span else ([], None)
         pieces += [Extent(one.offset + shift, one.length, one.block, one.block_offset) for one in found]
         if rest is not None:
-            return _not_lost(txn, pieces), rest + shift
-    return _not_lost(txn, pieces), starts[-1]
-
-
-def _not_lost(txn: ReadTxn, pieces: list[Extent]) -> list[Extent]:
-    """Return `pieces`. Raises InputOutput if one has no replica, so that a lost file never replaces a good one."""
-    if any(txn.scan(keys.unsettled(0, BlockId(0)), keys.unsettled(1, BlockId(0)))):
-        for block in {piece.block for piece in pieces}:
-            record = records.used_block(txn, block)
-            if not (record.nodes or record.deferred or record.stripe):
-                raise InputOutput("cannot copy the file, because part of its data is lost: `dfs fsck` lists such files")
-    return pieces
+            return pieces, rest + shift
+    return pieces, starts[-1]
 
 
 class Assemble(Operation, frozen=True):

@@ -89,6 +89,17 @@ def check_relative(path: bytes) -> None:
             raise InvalidArgument("a path in a tree must not contain '.' or '..'")
 
 
+class FindSources(Query[list[Attr]], frozen=True):
+    """Return the files below `inode` that a batch copies."""
+
+    inode: ByPath
+    changes: Sequence[Change]
+
+    def read(self, txn: ReadTxn) -> list[Attr]:
+        tree = _Tree(txn, self.inode)
+        return [tree.attr(change.path) for change in self.changes if change.action is Action.COPY]
+
+
 class ApplyBatch(Operation, frozen=True):
     """Apply changes below the directory `inode`.
 

@@ -4,15 +4,15 @@ file has data."""
 from __future__ import annotations
 
 import stat
-from collections.abc import Sequence
-from contextlib import AsyncExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import AsyncExitStack, suppress
 
 import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from dfslib.errors import InvalidArgument, NotSupported
-from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, BlockRef, FileType, InodeId, Origin, User
+from dfslib.errors import DfsError, InvalidArgument, NotSupported
+from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, BlockRef, FileType, InodeId, Origin, User
 from dfslib.namenode.access.admission import payer_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.api.http.files.parsing import identity_of, open_path, to_of
@@ -25,6 +25,7 @@ from dfslib.namenode.operations.by_path.trees import (
     FindData,
     FindEntries,
     FindReplication,
+    FindSources,
     ScanTree,
     check_relative,
 )
@@ -111,6 +112,8 @@ class TreeRoutes:
         with naming(target.text):
             requested = await self._read_changes(request, identity)
             changes = [_permitted(change, context.who.user) for change in requested]
+            if source is not None:
+                await self._lost.require_none(self._sources(source, changes, context))
             stored: dict[int, tuple[BlockRef, int]] = {}
             async with AsyncExitStack() as held:
                 packs = []
@@ -127,6 +130,11 @@ class TreeRoutes:
             one is not other and not _makes_directory(one) for one, other in zip(requested, changes, strict=True)
         )
         return web.Response(status=204, headers={routes.HEADER_OWNERS_DROPPED: str(dropped)})
+
+    def _sources(self, top: ByPath, changes: Sequence[trees.Change], context: Context) -> Iterator[Attr]:
+        """Yield the files that a batch copies, if they can be found. Otherwise the batch itself reports why not."""
+        with suppress(DfsError):
+            yield from self._service.look(FindSources(top, changes), context)
 
     async def _read_changes(self, request: web.Request, identity: IdentifiedRequest | None) -> list[trees.Change]:
         body = self._limits.receive(payer_of(request), pieces(request, self._body_timeout_s))
