@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
+from base64 import b64decode
 from collections.abc import AsyncIterator
 from typing import Final
 
 from aiohttp import ClientPayloadError, HttpVersion11, web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from dfslib.errors import IncompleteBody, InvalidArgument, NotSupported, UnsupportedMedia
+from dfslib.errors import ChecksumMismatch, IncompleteBody, InvalidArgument, NotSupported, UnsupportedMedia
 
 _SHORT_S: Final = 20.0
 """The time limit for a small body, of a few MiB at most."""
@@ -87,8 +89,35 @@ async def whole_body(request: web.Request, most: int) -> bytes:
         raise StalledBody(f"the request body did not arrive within {_SHORT_S:g} s") from None
 
 
-async def pieces(request: web.Request, timeout_s: float) -> AsyncIterator[bytes]:
-    """Yield the request body in chunks. Raises IncompleteBody if it is cut short, or the errors of `accept_body`."""
+def pieces(request: web.Request, timeout_s: float) -> AsyncIterator[bytes]:
+    """Yield the request body in chunks.
+
+    Raises IncompleteBody if it is cut short, ChecksumMismatch for a wrong `Content-MD5`, and as `accept_body`.
+    """
+    body = _received(request, timeout_s)
+    if (stated := request.headers.get("Content-MD5")) is None:
+        return body
+    try:
+        digest = b64decode(stated, validate=True)
+    except ValueError:
+        raise InvalidArgument("Content-MD5 must be in base 64") from None
+    return verified(body, "md5", digest)
+
+
+async def verified(body: AsyncIterator[bytes], algorithm: str, digest: bytes) -> AsyncIterator[bytes]:
+    """Yield a body, but raise ChecksumMismatch instead of its last chunk unless it has this `hashlib` digest."""
+    found, held = hashlib.new(algorithm, usedforsecurity=False), b""
+    async for piece in body:
+        if held:
+            yield held
+        found.update(held := piece)
+    if found.digest() != digest:
+        raise ChecksumMismatch(f"the body does not match its {algorithm.upper()} checksum")
+    if held:
+        yield held
+
+
+async def _received(request: web.Request, timeout_s: float) -> AsyncIterator[bytes]:
     accept_body(request)
     received = 0
     while piece := await next_piece(request, timeout_s):

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import hashlib
-from base64 import b64decode
 from collections.abc import AsyncGenerator, AsyncIterator
 from html import escape
 from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import AccessDenied, ChecksumMismatch, FileTooLarge, IncompleteBody, InvalidArgument, NotFound
+from dfslib.errors import AccessDenied, FileTooLarge, IncompleteBody, InvalidArgument, NotFound
 from dfslib.gateway.downloads import retry_if_replaced, stream
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav.properties import VISIBLE, pages
 from dfslib.gateway.webdav.request import MTIME_ACCEPTED, Request
 from dfslib.model import FILE_SIZE_MAX, Attr, FileType, format_etag
-from dfslib.transfer.body import pieces
+from dfslib.transfer.body import pieces, verified
 from dfslib.transfer.content_answer import Planned, plan
 from dfslib.wire import objects
 from dfslib.wire import webdav as wire
@@ -87,28 +85,27 @@ async def _list(cluster: Cluster, request: Request) -> web.StreamResponse:
 
 
 async def put(cluster: Cluster, request: Request) -> web.Response:
-    size, mtime_ns, digests = _announced_size(request), request.mtime_ns(), _stated_digests(request)
+    size, mtime_ns = _announced_size(request), request.mtime_ns()
 
     def commit(source: objects.Source) -> objects.Put:
         return objects.Put(request.name, source, None, request.guard, mtime_ns)
 
     target = objects.Prepare(request.name, size or 0, request.guard)
     written = await cluster.uploads.store(
-        request.caller, target, _body(request, size, digests), commit, is_sized=size is not None
+        request.caller, target, _checked(request, _body(request, size)), commit, is_sized=size is not None
     )
     etag = format_etag(Attr(written.ino, FileType.FILE, 0, version=written.version))
     headers = {"ETag": etag, **({} if mtime_ns is None else MTIME_ACCEPTED)}
     return web.Response(status=201 if written.created else 204, headers=headers)
 
 
-def _stated_digests(request: Request) -> list[tuple[str, bytes]]:
-    """Return the algorithm and digest in `Content-MD5`, and in the `OC-Checksum` that rclone sends."""
+def _checked(request: Request, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Verify a body against the `OC-Checksum` that rclone sends."""
+    algorithm, _, digits = request.headers.get("OC-Checksum", "").lower().partition(":")
     try:
-        digests = [("md5", b64decode(text, validate=True)) for text in request.headers.getall("Content-MD5", ())]
-        algorithm, _, digits = request.headers.get("OC-Checksum", "").lower().partition(":")
-        return digests + ([(algorithm, bytes.fromhex(digits))] if algorithm in ("md5", "sha1", "sha256") else [])
+        return verified(body, algorithm, bytes.fromhex(digits)) if algorithm in ("md5", "sha1", "sha256") else body
     except ValueError:
-        raise InvalidArgument("Content-MD5 must be in base 64, and OC-Checksum must be ALGORITHM:HEX") from None
+        raise InvalidArgument("OC-Checksum must be ALGORITHM:HEX") from None
 
 
 def _announced_size(request: Request) -> int | None:
@@ -124,17 +121,12 @@ def _announced_size(request: Request) -> int | None:
     return size
 
 
-async def _body(request: Request, size: int | None, digests: list[tuple[str, bytes]]) -> AsyncIterator[bytes]:
-    received, hashes = 0, {name: hashlib.new(name, usedforsecurity=False) for name, _ in digests}
+async def _body(request: Request, size: int | None) -> AsyncIterator[bytes]:
+    received = 0
     async for piece in pieces(request.http, request.timeout_s):
         received += len(piece)
         if size is not None and received > size:
             raise InvalidArgument(f"the body is longer than the announced {size} bytes")
-        for one in hashes.values():
-            one.update(piece)
         yield piece
     if size is not None and received != size:
         raise IncompleteBody(f"the request body ended after {received} of {size} bytes")
-    for name, digest in digests:
-        if hashes[name].digest() != digest:
-            raise ChecksumMismatch(f"the body does not match its {name.upper()} checksum")

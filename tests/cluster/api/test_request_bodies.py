@@ -6,8 +6,10 @@ RFC 9110, 8.4 and 10.1.1.
 from __future__ import annotations
 
 import gzip
+import hashlib
 import socket
 import subprocess
+from base64 import b64encode
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -110,6 +112,17 @@ def test_packed_bytes_are_stored_as_they_are_or_refused(cluster: Cluster) -> Non
     for encoding in ("", "identity", "Identity"):
         assert call(cluster.url, "PUT", "/fs/packed", PACKED, Content_Encoding=encoding).status in (200, 201)
         assert read_file(cluster.url, "/fs/packed").body == PACKED
+
+
+@pytest.mark.parametrize(("method", "query"), [("PUT", ""), ("POST", "?op=append")])
+def test_a_body_must_match_its_content_md5(cluster: Cluster, method: str, query: str) -> None:
+    path, stated = f"/fs/checked-{method}", b64encode(hashlib.md5(b"good").digest()).decode()
+    call(cluster.url, "PUT", path, b"")
+    assert call(cluster.url, method, path + query, b"good", Content_MD5=stated).status == 200
+    for body in (b"", b"evil", bytes(1 << 20)):
+        assert call(cluster.url, method, path + query, body, Content_MD5=stated).error == "EBADMSG"
+    assert call(cluster.url, method, path + query, b"good", Content_MD5="no base 64").error == "EINVAL"
+    assert read_file(cluster.url, path).body == b"good"
 
 
 def test_a_packed_transfer_is_refused(cluster: Cluster) -> None:
