@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import gc
 import gzip
+import lzma
 import subprocess
 import sys
+from io import BytesIO
+from zipfile import ZipFile
 
 import pytest
 
@@ -61,3 +64,27 @@ def test_a_file_left_open_is_stored_once_unless_the_program_crashes(cluster, end
     program = f"import dfs, os; f = dfs.HttpNameNode('{cluster.namenode.url}').open('/f', 'a'); f.write(' new')"
     subprocess.run([sys.executable, "-P", "-c", f"{program}; {ending}"], check=False, timeout=DEADLINE_S)
     assert cluster.data[b"f"] == expected
+
+
+WRAPPERS = {
+    "gzip": ("w = gzip.open(f, 'wb'); w.write(b'content')", gzip.decompress),
+    "gzip text": ("w = gzip.open(f, 'wt'); w.write('content')", gzip.decompress),
+    "lzma": ("w = lzma.open(f, 'wt'); w.write('content')", lzma.decompress),
+    "text": ("w = io.TextIOWrapper(f); w.write('content')", bytes),
+    "zip": ("w = zipfile.ZipFile(f, 'w'); w.writestr('a', 'content')", lambda data: ZipFile(BytesIO(data)).read("a")),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wrapper", WRAPPERS)
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_a_wrapper_left_open_is_closed_before_its_file(cluster, wrapper, has_crashed):
+    cluster.put("/f", b"old")
+    writing, unpack = WRAPPERS[wrapper]
+    opening = f"import dfs, gzip, io, lzma, zipfile; f = dfs.HttpNameNode('{cluster.namenode.url}').open('/f', 'wb')"
+    program = f"{opening}; {writing}; assert not {has_crashed}"
+    ended = subprocess.run([sys.executable, "-P", "-c", program], check=False, capture_output=True, timeout=DEADLINE_S)
+    if has_crashed:
+        assert cluster.data[b"f"] == b"old"
+    else:
+        assert (unpack(cluster.data[b"f"]), ended.stderr) == (b"content", b"")
