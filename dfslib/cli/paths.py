@@ -54,6 +54,10 @@ def local_destination(word: str) -> str:
     """Validate a local path that is written to. One that other programs take for a remote place is refused."""
     if ":" in word and re.match(_HOST, word):
         raise _elsewhere(word)
+    if word.partition("/")[0] == "~":
+        raise argparse.ArgumentTypeError(
+            "no shell has expanded ~: write the full path. For a directory that is named ~, write ./ before it"
+        )
     return nonempty(word)
 
 
@@ -110,7 +114,8 @@ def matches(invocation: Invocation, word: str, *, brackets: bool = True, goes_on
         return [word]
     from dfslib.client.globbing import Glob  # imported late to keep --help fast
 
-    search = Glob(invocation.namenode.operations, invocation.report if goes_on else None, brackets=brackets)
+    on_error = invocation.report if goes_on else None
+    search = Glob(invocation.namenode.operations, on_error, brackets=brackets, is_shell=True)
     if search.is_name(word):
         return [word]
     return [found.path for found in search.matches(_ALL_BELOW.sub(r"\1**/*\2", word))]

@@ -31,7 +31,7 @@ from dfslib.client.fsspec_files import DfsReader, DfsWriter
 from dfslib.client.fsspec_transfers import Transfers, looks_like_pattern, transfer_pairs
 from dfslib.client.globbing import Glob
 from dfslib.client.namenode import HttpNameNode
-from dfslib.client.remote_paths import URL, ClusterPath
+from dfslib.client.remote_paths import URL, ClusterPath, require_no_url
 from dfslib.client.results import FileInfo
 from dfslib.client.transfers import TransferOptions, raise_error
 from dfslib.client.trees.moving import move
@@ -77,6 +77,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]  # it has no type
         text = str(_plain(path))
         if text.startswith("dfs://"):
             text = "/" + text[len("dfs://") :].partition("/")[2]
+        require_no_url(text)
         return "/" + text.strip("/")
 
     @staticmethod

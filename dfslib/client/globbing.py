@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import fnmatch
 import os
 import posixpath
+import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -25,6 +27,7 @@ class Glob(NamedTuple):
       or a second removal of `scan[1].csv` would take `scan1.csv`.
     - `enters_links`: `*`, `?` and brackets can stand for a symbolic link to a directory on the way to a match.
     - `max_depth`: the most names that a match has from the first `**` on.
+    - `is_shell`: the pattern has the commands' dialect (patterns.py) instead of Python's.
     """
 
     operations: Operations
@@ -35,6 +38,7 @@ class Glob(NamedTuple):
     brackets: bool = True
     enters_links: bool = True
     max_depth: int = ANY_DEPTH
+    is_shell: bool = False
 
     def is_name(self, word: str) -> bool:
         """Whether `word` means only itself, because it has no wildcards or such a file exists."""
@@ -51,7 +55,8 @@ class Glob(NamedTuple):
         base = posixpath.join(below, "/" if pattern.startswith("/") else "")
         found = self._match(base, [part for part in pattern.split("/") if part], self.max_depth) if pattern else ()
         if pattern.endswith("/"):
-            directories = (one for one in found if self._walker.target(one).is_dir)
+            is_deep = self.recursive and posixpath.basename(pattern.rstrip("/")) == "**"  # it stands for no link
+            directories = (one for one in found if (one.info if is_deep else self._walker.target(one)).is_dir)
             found = (one._replace(path=posixpath.join(one.path, "")) for one in directories)
         return list({one.path: one for one in found}.values())
 
@@ -76,7 +81,7 @@ class Glob(NamedTuple):
         part, rest = parts[0], parts[1:]
         if part == "**" and self.recursive and not (self.prefer_names and self.is_name(base + part)):
             return self._match_any_depth(base, rest, depth)
-        if not patterns.has_wildcards(part, brackets=self.brackets):
+        if not patterns.has_wildcards(part, brackets=self.brackets or (self.is_shell and "\\[" in part)):
             is_unlisted = listed is None or os.fsencode(part) in (b".", b"..", SNAPSHOTS)
             if not is_unlisted and all(one.name != part for one in listed or ()):
                 return ()
@@ -84,7 +89,8 @@ class Glob(NamedTuple):
                 return self._match(f"{base}{part}/", rest, depth)
             return filter(None, [self._walker.find(base + part, follow=False)])
         entries = list(self._walker.listing(base)) if listed is None else listed
-        match, hidden = patterns.for_text(part).match, self.hidden or part.startswith(".")
+        match = (patterns.for_text(part) if self.is_shell else re.compile(fnmatch.translate(part))).match
+        hidden = self.hidden or part.startswith(".")
         found = [one for one in entries if self.prefer_names and one.name == part] or [
             one for one in entries if match(one.name) and (hidden or not one.name.startswith("."))
         ]

@@ -14,7 +14,7 @@ from typing import IO, Any, Final, Self
 
 from dfslib.client.globbing import Glob
 from dfslib.client.namenode import HttpNameNode
-from dfslib.client.remote_paths import ClusterPath, given
+from dfslib.client.remote_paths import ClusterPath, given, require_no_url
 from dfslib.client.results import FileInfo
 from dfslib.client.walking import OnError
 
@@ -37,6 +37,8 @@ class DfsPath(ClusterPath):
     __slots__ = ("_pure", "client")
 
     def __init__(self, client: HttpNameNode, *segments: Segment) -> None:
+        if segments and isinstance(segments[0], str):
+            require_no_url(segments[0])
         self.client = client
         self._pure = PurePosixPath("/", *map(_text, segments))
 

@@ -1,7 +1,9 @@
-r"""The pattern dialect of commands, `glob`, fsspec, `find` and `--exclude`. No I/O.
+r"""The pattern dialect of commands, `find` and `--exclude`, which is the shell's. No I/O.
 
 `*` matches any characters, and `?` one. `[a-c]` matches one of those, and `[!a]` or `[^a]` any other. A backslash makes
 the next `*`, `?`, `[` or backslash literal. In a path, `**` matches any number of directories.
+
+Python's `glob`, pathlib and fsspec give `^` and the backslash no meaning, and `glob.escape` relies on that.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ _IN_PATHS: Final = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
 
 def has_wildcards(text: str, *, brackets: bool = True) -> bool:
     """Whether `text` is a pattern. Without `brackets`, a `[` alone does not make it one."""
-    return "*" in text or "?" in text or ("[" if brackets else "\\[") in text
+    return "*" in text or "?" in text or (brackets and "[" in text)
 
 
 def for_text(pattern: str, *, ignore_case: bool = False) -> re.Pattern[str]:

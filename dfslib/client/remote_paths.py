@@ -94,9 +94,17 @@ def _rooted(path: RemotePath) -> bytes:
     if raw == b".." or raw.startswith(b"../"):
         text = "the path is relative, but DFS has no working directory: begin it with a slash"
         raise OSError(errno.EINVAL, text, given(path))
-    if b"://" in raw and re.match(URL, os.fsdecode(raw)):  # not repeated in the error: it may contain a password
-        raise OSError(errno.EINVAL, "a path in DFS is required, not a URL: pass the address to the client instead")
+    if b":/" in raw:
+        require_no_url(os.fsdecode(raw))
     return raw
+
+
+def require_no_url(path: str) -> None:
+    """Raise OSError(EINVAL) for a URL or a command's `dfs:/PATH`, which would become a directory such as `s3:`."""
+    if re.match(URL, path):  # not repeated in the error: it may contain a password
+        raise OSError(errno.EINVAL, "a path in DFS is required, not a URL: pass the address to the client instead")
+    if path.startswith("dfs:/"):
+        raise OSError(errno.EINVAL, "only commands take the prefix dfs:, so omit it", path)
 
 
 def last_name(path: RemotePath) -> bytes:

@@ -104,6 +104,36 @@ def test_a_url_is_not_taken_for_a_path(dfs, fs, tmp_path, monkeypatch):
     assert (list(tmp_path.iterdir()), dfs.exists("/s3:"), dfs.exists("/source")) == ([], False, True)
 
 
+@pytest.mark.parametrize("place", ["s3://bucket/key", "DFS://host/key", "dfs:/top/key"])
+def test_a_url_creates_no_directory(dfs, fs, place):
+    before = dfs.ls("/")
+    for call in (
+        lambda: dfs.makedirs(place),
+        lambda: DfsPath(dfs, place).mkdir(parents=True),
+        lambda: fs.pipe(place, b""),
+        lambda: fs.open(place, "wb"),
+        lambda: fs.put_file(__file__, place),
+        lambda: fs.makedirs(place),
+    ):
+        with pytest.raises(OSError, match=r"not a URL|the prefix dfs:"):
+            call()
+    assert dfs.ls("/") == before
+
+
+def test_an_unexpanded_tilde_is_no_destination(cluster, dfs, tmp_path, monkeypatch, capfd):
+    monkeypatch.chdir(tmp_path)
+    dfs.tee("/tilde/file", b"", parents=True)
+    assert main(["--url", cluster.url, "sync", "dfs:/tilde", "~/backup"]) == 2
+    assert ("no shell has expanded ~" in capfd.readouterr().err, list(tmp_path.iterdir())) == (True, [])
+
+
+def test_a_search_for_directories_at_any_depth_finds_no_links(dfs):
+    dfs.makedirs("/deep/real")
+    dfs.symlink("real", "/deep/link")
+    assert [path.path for path in DfsPath(dfs, "/deep").glob("**/")] == ["/deep", "/deep/real"]
+    assert dfs.glob("/deep/*/") == ["/deep/link/", "/deep/real/"]
+
+
 def test_fsspec_reports_a_missing_source_among_others(fs, tmp_path):
     fs.pipe("/present", b"")
     with pytest.raises(FileNotFoundError):

@@ -33,11 +33,8 @@ def fs(cluster):
         ("??", ["ab"]),
         ("[a-b]", ["a", "b"]),
         ("[!a-b]", ["*", "]", "^", "c"]),
-        ("[^a-b]", ["*", "]", "^", "c"]),
         ("[]a]", ["]", "a"]),
         ("[c-a]", []),
-        ("\\*", ["*"]),
-        ("\\[a]", ["[a]"]),
         ("[[]*", ["[a]"]),
         ("[", []),
     ],
@@ -51,6 +48,22 @@ def test_a_pattern_means_the_same_everywhere(dfs, fs, cluster, pattern, found):
     assert [path[1:] for path in fs.glob(pattern)] == found
     assert [name for name in NAMES if find_tests.name(pattern)(Found(name, None))] == found
     assert [name for name in NAMES if selection.takes(name, is_directory=False)] == found
+
+
+@pytest.mark.parametrize(
+    ("pattern", "in_commands", "in_python"),
+    [("[^a-b]", ["*", "]", "^", "c"], ["^", "a", "b"]), ("\\*", ["*"], ["\\*"]), ("\\[*]", ["[a]"], ["\\*"])],
+)
+def test_commands_escape_as_the_shell_does_and_python_as_its_glob(dfs, fs, cluster, pattern, in_commands, in_python):
+    names = [*NAMES, "\\*"]
+    for name in names:
+        cluster.put(f"/{name}", b"")
+    selection = Selection([Rule(pattern, True)])
+    assert [name for name in names if find_tests.name(pattern)(Found(name, None))] == in_commands
+    assert [name for name in names if selection.takes(name, is_directory=False)] == in_commands
+    assert dfs.glob(pattern) == in_python
+    assert [path.name for path in DfsPath(dfs).glob(pattern)] == in_python
+    assert [path[1:] for path in fs.glob(pattern)] == in_python
 
 
 def refusal(error):
