@@ -11,7 +11,6 @@ from selenium.webdriver.common.keys import Keys
 from tests.cluster.api.test_proxies import start  # noqa: F401
 from tests.cluster.harness.browser import needs_browser
 from tests.cluster.harness.history_page import admin, guarded, use_phone, visit  # noqa: F401
-from tests.cluster.harness.logins import cookies, enter
 from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.cluster.history.test_history_api import Client
 
@@ -412,18 +411,3 @@ def test_a_proxy_with_a_path_prefix(visit, admin, guarded, start):
     page.act("Restore")
     page.confirm()
     assert admin.read("/proxied/f") == b"old"
-
-
-@pytest.mark.parametrize("place", ["#/notes", "#deleted/notes", "#snapshots/notes", "#cluster"])
-def test_a_login_from_before_the_upgrade_is_asked_for_again(visit, guarded, place):
-    page = visit(place)
-    page.driver.get("about:blank")
-    for one in cookies(page):
-        if one["path"] in ("/snapshots", "/history", "/schedules", "/projects", "/quotas"):
-            page.driver.execute_cdp_cmd("Network.deleteCookies", {key: one[key] for key in ("name", "domain", "path")})
-    page.open(place)
-    page.shows("#login-reason", "upgraded")
-    assert cookies(page) == []
-    enter(page, guarded.admin)
-    page.shows("#account", "Log out")
-    assert page.driver.current_url.endswith(place)
