@@ -226,7 +226,7 @@ class SessionRoutes:
                 session.send(Failure(-1, InvalidArgument.code, f"invalid session frame: {error}"))
                 return
             if session.use is not None:
-                self._sessions.heard(session)
+                self._sessions.note_message(session)
             if type(request.operation) is KeepAlive:
                 continue
             self._sessions.leases.renew(session)
@@ -245,7 +245,7 @@ class SessionRoutes:
             await connection.until_read()
             session.throttle(self._limits.slow(session.payer))
             while not await session.wait_for_capacity(_KEEPALIVE_S):
-                self._sessions.heard(session)  # its messages are not being read
+                self._sessions.note_message(session)  # its messages are not being read
                 try:
                     await socket.pong()  # the mount's pings are queued behind its unread requests
                 except ConnectionError:

@@ -117,7 +117,7 @@ class Session:
         """The metadata says that it may reclaim no lock at the next start: it is a gateway's, or was overtaken."""
         self.was_lockless = False
         """The metadata said so at this start."""
-        self.heard_s = now_s
+        self.last_message_s = now_s
         """When its last message arrived."""
         self.wanted_s = self.wanted_since_s = -inf
         """When another host last asked for its volume, and since when it has kept asking."""

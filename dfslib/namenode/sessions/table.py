@@ -125,7 +125,7 @@ class Sessions:
         self._ticked_s = now = self._monotonic()
         for session_id, name in found:
             session = Session(session_id, name, now, known_before=True)
-            session.use, session.heard_s = uses.get(session_id), now + _RECONNECT_S
+            session.use, session.last_message_s = uses.get(session_id), now + _RECONNECT_S
             session.is_lockless = session.was_lockless = session_id in lockless
             self._add(session)
         self.leases.load(grants)
@@ -156,12 +156,12 @@ class Sessions:
     def find(self, session_id: str) -> Session | None:
         return self._sessions.get(session_id)
 
-    def heard(self, session: Session) -> None:
-        session.heard_s = self._monotonic()
+    def note_message(self, session: Session) -> None:
+        session.last_message_s = self._monotonic()
 
     def silent_s(self, session: Session) -> float:
         """Return how long a mount has sent nothing while this namenode was serving, as of the last `tick`."""
-        return self._ticked_s - session.heard_s
+        return self._ticked_s - session.last_message_s
 
     def pinned(self) -> list[BlockId]:
         """Return the blocks that the downloads of gateways need. Implements `reclaiming.Pins`."""
@@ -207,7 +207,7 @@ class Sessions:
     def connected(self, session: Session, connection: Connection) -> None:
         has_projects = self._engine.read(count_projects)
         session.attach(connection)
-        self.heard(session)
+        self.note_message(session)
         self._admit_volumes([session])
         self.leases.connected(session)
         if session.known_before:  # it reopens all of its files, and nothing is freed until then
@@ -320,7 +320,7 @@ class Sessions:
             for session in self._sessions.values():
                 session.since_s = min(now_s, session.since_s + lost_s)
                 session.leases.progress_s = min(now_s, session.leases.progress_s + lost_s)
-                session.heard_s = max(session.heard_s, min(now_s, session.heard_s + lost_s))
+                session.last_message_s = max(session.last_message_s, min(now_s, session.last_message_s + lost_s))
                 if session.gone_s is not None:
                     session.gone_s = min(now_s, session.gone_s + lost_s)
         self.leases.report_waits()
