@@ -90,6 +90,10 @@ class Past:
             self._trees[commit] = [_tree_of(records) for records in self._records[commit]]
         return self._trees[commit]
 
+    def existed(self, position: Position, step: int, ino: int) -> bool:
+        """Whether an inode existed before a transaction of the commit, if only in a tree that was removed."""
+        return keys.inode(ino) in self._records[position.run, position.place.number][step]
+
 
 def _tree_of(records: dict[bytes, bytes]) -> Tree:
     names: defaultdict[InodeId, list[tuple[str, InodeId]]] = defaultdict(list)
@@ -146,7 +150,10 @@ class Picture:
         if now.place.number > was.place.number:
             self.require(trees[0], f"before {now}")
         event = messages.decode(message.data, EventBody)
-        if not any(_has_happened(message.event, event, *step) for step in pairwise(trees)):
+        if not any(
+            _has_happened(message.event, event, *step, is_new=not self._past.existed(now, index, event.ino))
+            for index, step in enumerate(pairwise(trees))
+        ):
             raise Broken(f"{now}: no transaction of that commit has {message.event} {event}")
         if self._to_list is None and event.path != "/":
             self._apply(message.event, event)
@@ -181,7 +188,7 @@ class Picture:
         return {path.removeprefix(top): self.tree.pop(path) for path in part_of(self.tree, top)}
 
 
-def _has_happened(kind: str, event: EventBody, before: Tree, after: Tree) -> bool:
+def _has_happened(kind: str, event: EventBody, before: Tree, after: Tree, *, is_new: bool) -> bool:
     if event.path == "/":
         return kind == "changed"
     was, now = before.get(event.path), after.get(event.path)
@@ -189,7 +196,6 @@ def _has_happened(kind: str, event: EventBody, before: Tree, after: Tree) -> boo
         return was is not None and was.ino == event.ino and (now is None or now.ino != event.ino)
     if event.old_path and (event.old_path not in before or before[event.old_path].ino != event.ino):
         return False
-    is_new = all(one.ino != event.ino for one in before.values())
     is_replaced = was is not None and was.content is not None and is_new
     is_changed = is_replaced or (was is not None and was.ino == event.ino)
     return now == entry_of(event) and is_changed == (kind == "changed")
