@@ -75,7 +75,7 @@ def test_damaged_while_it_was_down(make_cluster: MakeCluster, harm: Harm) -> Non
     for path, data in FILES.items():
         put(cluster, path, data)
     wait_copied(cluster)
-    cluster.namenode.kill()
+    assert cluster.namenode.stop() == 0  # after a kill, the log may make up for the lost commit
     before = copies(cluster)
     damaged = harm_store(cluster, harm)
     cluster.namenode.start()  # DFS_NEW_CLUSTER is set, as it well may be: this was a cluster
