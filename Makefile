@@ -35,7 +35,7 @@ ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-u
 PYTEST := $(BIN)/python -m pytest
 SUITE = -m $(@:test-%=%) $(TESTS)
 
-.PHONY: help setup up $(ALL) test-all soak simulate lint bench dist lock clean install uninstall
+.PHONY: help setup up $(ALL) test-all soak simulate calls lint bench dist lock clean install uninstall
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 17
@@ -90,6 +90,9 @@ soak: $(DEV) ## inject faults with new seeds for MINUTES=30, stopping on data lo
 
 simulate: $(DEV) ## run the whole cluster in one process with simulated time, network and faults: SEEDS=1000, from FIRST=1 on, or SEED=17; TRIAL=NAME: a trial from docs/testing.md; PLANT=NAME: plant a known fault
 	@$(MODULE) tests.simulation $(if $(SEED),--seed $(SEED),--seeds $(SEEDS) $(if $(FIRST),--first $(FIRST))) $(if $(TRIAL),--trial $(TRIAL)) $(if $(PLANT),--plant $(PLANT))
+
+calls: $(DEV) ## count the Python calls of common operations in the simulator; OF="PUT rename": by function; RECORD=1: save them as the budget
+	@$(MODULE) tests.simulation --calls $(OF) $(if $(RECORD),--record)
 
 lint: $(DEV) ## ruff on all code, and mypy --strict on the source
 	$(BIN)/ruff check .

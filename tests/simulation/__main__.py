@@ -8,6 +8,7 @@ import random
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 from typing import Final, NoReturn, TextIO
 
@@ -16,6 +17,7 @@ from tests.simulation.harness import virtual_time
 virtual_time.patch()
 
 from dfslib.runtime.checkout import command_of  # noqa: E402 - clocks come first
+from tests.simulation import calls  # noqa: E402
 from tests.simulation.harness.scenario import serve  # noqa: E402
 from tests.simulation.harness.simulation import BROKEN, STUCK_S, Simulation, clear_away, prepare, simulate  # noqa: E402
 from tests.simulation.plants import PLANTS  # noqa: E402
@@ -39,11 +41,15 @@ def main() -> int:
     parser.add_argument("--trial", choices=list(TRIALS), default="any", help="of which kind (trial.py)")
     parser.add_argument("--plant", choices=sorted(PLANTS), help="a fault to be found: the run has to fail")
     parser.add_argument("--scenarios", action="store_true", help="for scenario.py")
+    parser.add_argument("--calls", nargs="*", choices=calls.OPERATIONS, help="count calls; list those of these")
+    parser.add_argument("--record", action="store_true", help="with --calls: save the counts as the new budget")
     chosen = parser.parse_args()
     prepare()
     if chosen.scenarios:
         serve()
         return 0
+    if chosen.calls is not None:
+        simulate(chosen.seed or 1, sys.stdout, partial(calls.run, details=chosen.calls, record=chosen.record))
     if chosen.seed is not None:
         return _run(chosen.seed, chosen.trial, chosen.plant, sys.stdout, chosen.stuck)
     first = random.randrange(_SEEDS) if chosen.first is None else chosen.first
