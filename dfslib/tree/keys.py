@@ -37,6 +37,8 @@ have entries.
 | `si` ino            | 0               | present exactly if the file is immutable |
 | `q` id              | Remembered      | the result of the request with this id (operations/once.py) |
 | `sq` stamp id       | 0               | when that request ran (runtime/stamps.py); one for each `q` |
+| `Q` session 0 slot  | result          | of the last request in this slot; the session is in `ss` or in `sQ` |
+| `sQ` stamp session  | 0               | when that session ended; its `Q` keys expire with this one |
 | `ss` id             | name            | a mount session that has not ended |
 | `sy` id             | (empty)         | that session may reclaim no lock at the next start (sessions/table.py) |
 | `sl` ino            | session id      | that session holds the directory's exclusive lease, or has just returned it |
@@ -149,6 +151,8 @@ RECOPIED: Final = b"sr"
 IMMUTABLES: Final = b"si"
 REQUESTS: Final = b"q"
 REQUEST_TIMES: Final = b"sq"
+RESULT_SLOTS: Final = b"Q"
+ENDED_RESULTS: Final = b"sQ"
 SESSIONS: Final = b"ss"
 LOCKLESS_SESSIONS: Final = b"sy"
 LEASES: Final = b"sl"
@@ -515,9 +519,26 @@ def request_time(time_ns: int, request_id: bytes) -> bytes:
     return _STATE.pack(REQUEST_TIMES, time_ns) + request_id
 
 
+def result_slot(session_id: str, slot: int) -> bytes:
+    return b"Q%s\0%s" % (session_id.encode(), _NUMBER.pack(slot))
+
+
+def result_slots(session_id: str) -> bytes:
+    return b"Q%s\0" % session_id.encode()
+
+
+def session_of_slot(slot_key: bytes) -> str:
+    return slot_key[len(RESULT_SLOTS) : -_NUMBER.size - 1].decode()
+
+
+def ended_results(time_ns: int, session_id: str) -> bytes:
+    return _STATE.pack(ENDED_RESULTS, time_ns) + session_id.encode()
+
+
 def request_stamp(request_time_key: bytes) -> int:
     return int(_STATE.unpack_from(request_time_key)[1])
 
 
 def request_of(request_time_key: bytes) -> bytes:
+    """Return the id at the end of an `sq` or `sQ` key."""
     return request_time_key[_STATE.size :]

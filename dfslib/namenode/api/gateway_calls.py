@@ -32,9 +32,7 @@ from dfslib.namenode.operations.by_path.locks import LockedOnMount, Locks
 from dfslib.namenode.operations.by_path.multipart import slot_of
 from dfslib.namenode.operations.by_path.uploads import AbortUpload, BeginUpload, WritePart
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.principal import Principal
-from dfslib.namenode.sessions.contexts import request_id
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.writing import Writing
 from dfslib.tree.attrs import AttrChange
@@ -137,9 +135,7 @@ class GatewayCalls:
         self, session: Session, seq: int, call: wire.Change | wire.Prepare | webdav.Change, who: Principal
     ) -> Result:
         # The context names no session, because the gateway is granted nothing by the change.
-        context = Context(
-            who=who, identity=Identity(request_id(session, seq)), address=session.address, mount=session.name
-        )
+        context = Context(who=who, identity=session.request(seq), address=session.address, mount=session.name)
         context, locks = self._guarded(call, context)
         if s3.is_for_directory(call):
             if isinstance(call, wire.Prepare):  # of a body whose length is unknown

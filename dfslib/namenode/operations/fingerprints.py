@@ -7,14 +7,13 @@ module knows nothing of HTTP. It checksums the body as it streams through and ke
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
 from crc32c import crc32c
 
 from dfslib.errors import RequestIdReused
-from dfslib.model import InodeId
 
 _DIGEST_BYTES: Final = 16
 """Enough to rule out accidental collisions. A client gains nothing from a collision between its own requests."""
@@ -35,16 +34,13 @@ def digest_head(method: str, path: bytes, parameters: Mapping[str, bytes], condi
 
 
 class Identity:
-    """The id by which a retry of a request is recognized.
+    """The id by which a retry of a request is recognized."""
 
-    `earlier` lists ids under which the same request was sent before. If `about` is given, their results count only if
-    they concern that inode, because a client can claim any id.
-    """
+    may_be_retry = True
+    """False if no earlier attempt can have had this id."""
 
-    def __init__(self, request_id: bytes, earlier: Sequence[bytes] = (), about: InodeId | None = None) -> None:
+    def __init__(self, request_id: bytes) -> None:
         self.id = request_id
-        self.earlier = earlier
-        self.about = about
 
     @property
     def fingerprint(self) -> Fingerprint | None:

@@ -191,7 +191,7 @@ class Service:
 
             Such a request was allowed before, and no other client has its id.
             """
-            if gate is not None and (identity is None or find_remembered(txn, identity.id) is None):
+            if gate is not None and (identity is None or find_remembered(txn, identity) is None):
                 gate.authorise(txn, operation, context)
 
         def change(txn: Txn) -> Outcome:
@@ -368,7 +368,7 @@ class Service:
         Await `until_replicated` before sending it to the client.
         """
         identity = context.identity
-        return None if identity is None else self._engine.read(lambda txn: find_remembered(txn, identity.id))
+        return None if identity is None else self._engine.read(lambda txn: find_remembered(txn, identity))
 
     async def until_replicated(self) -> None:
         """Wait until every commit that reads have seen may be acknowledged. Raises Unavailable.

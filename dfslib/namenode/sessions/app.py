@@ -331,6 +331,7 @@ class SessionRoutes:
             session.answer(Failure(seq, InputOutput.code, text))
         finally:
             session.running.pop(seq, None)
+            session.results.answered(seq)
 
     def _disconnect_unless_leader(self, session: Session) -> bool:
         """Close the connection and return True if this namenode is stopping or may no longer be the leader.

@@ -9,7 +9,6 @@ from typing import NamedTuple
 from dfslib.errors import BlockGone
 from dfslib.model import BlockId, InodeId
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.session import Session
 from dfslib.tree.transactions.engine import ReadTxn
@@ -42,7 +41,6 @@ class Contexts:
         applied after another client has acquired them. `repeats` are the ids under which earlier sessions sent the
         request.
         """
-        identity = Identity(request_id(session, seq), [one.encode() for one in repeats], fence.ino if fence else None)
 
         def holding(_: ReadTxn) -> AbstractContextManager[None]:
             if fence is not None:
@@ -56,15 +54,10 @@ class Contexts:
             by=session,
             session=session.id,
             learned=session.learned,
-            identity=identity,
+            identity=session.request(seq, repeats, fence.ino if fence else None),
             directories=directories,
             holding=holding,
             address=session.address,
             mount=session.name,
             is_acknowledged=is_acknowledged,
         )
-
-
-def request_id(session: Session, seq: int) -> bytes:
-    """Return the id under which the result of a mount's request is stored."""
-    return f"{session.id}:{seq}".encode()

@@ -15,9 +15,11 @@ from msgspec.structs import replace
 from dfslib.model import Attr, BlockId, InodeId, NodeId
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Learned, Name
+from dfslib.namenode.operations.once import SessionRequest
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.lease_table import Holder, Written
+from dfslib.namenode.sessions.result_slots import ResultSlots
 from dfslib.runtime.clock_offset import ClockOffset
 from dfslib.security.modes import LIST, may
 from dfslib.tree import keys, records
@@ -99,6 +101,7 @@ class Session:
         self._answers: OrderedDict[int, bytes] = OrderedDict()
         """Encoded answers, oldest first, kept until the mount acknowledges them."""
         self._answers_bytes = 0
+        self.results: Final = ResultSlots()
         self.leases: Final = Holder(session_id, name, now_s, is_unknown=known_before)
         self.reserved: Final[deque[range]] = deque(maxlen=_RESERVED_MAX)
         """The latest ranges of inode numbers reserved for files that it creates locally."""
@@ -132,6 +135,10 @@ class Session:
     def looking(self) -> Context:
         """The context in which this session's read-only queries run."""
         return Context(who=self.who, by=self, session=self.id, learned=self.learned)
+
+    def request(self, seq: int, repeats: Sequence[str] = (), about: InodeId | None = None) -> SessionRequest:
+        """Return the identity under which a change stores its result."""
+        return SessionRequest(self.id, seq, *self.results.take(seq), repeats, about)
 
     def pin(self, download: int, blocks: Sequence[BlockId]) -> None:
         """Replace the blocks that are kept for one download."""
@@ -231,6 +238,7 @@ class Session:
 
         This stops at the first answer that is still needed, because a full scan would let one mount delay all clients.
         """
+        self.results.acknowledged(below)
         while self._answers and (oldest := next(iter(self._answers))) < below:
             self._forget_answer(oldest)
 

@@ -27,6 +27,7 @@ from dfslib.model import ROOT, BlockId, InodeId
 from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster.membership.registry import Registry
+from dfslib.namenode.operations.once import end_results, stored_slots
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.connection import Connection
 from dfslib.namenode.sessions.evictions import Evictions
@@ -121,12 +122,14 @@ class Sessions:
         grants = self._engine.read(read_grants)
         uses = {use.session: use for use in self._engine.read(scan_uses)}
         lockless = self._engine.read(lambda txn: {one for one, _ in found if _is_lockless(txn, one)})
+        slots = self._engine.read(lambda txn: {one: stored_slots(txn, one) for one, _ in found})
         self._loop = asyncio.get_running_loop()
         self._ticked_s = now = self._monotonic()
         for session_id, name in found:
             session = Session(session_id, name, now, known_before=True)
             session.use, session.last_message_s = uses.get(session_id), now + _RECONNECT_S
             session.is_lockless = session.was_lockless = session_id in lockless
+            session.results.load(slots[session_id])
             self._add(session)
         self.leases.load(grants)
         self._waiting_for_old = bool(self._sessions)
@@ -291,7 +294,7 @@ class Sessions:
         """Delete an ended session from the metadata, so that it cannot be resumed even after a restart, and then
         release what it held. `run_once` retries this after a failure.
         """
-        await self._engine.transact(partial(_forget, session, list(session.opens)))
+        await self._engine.transact(partial(_forget, session, list(session.opens), self._stamp()))
         if session not in self._ending:
             return
         self._ending.remove(session)
@@ -536,9 +539,10 @@ def _keep_orphans(session: Session, orphans: tuple[InodeId, ...], txn: Txn) -> N
         put_use(txn, replace(use, orphans=orphans))
 
 
-def _forget(session: Session, opens: Sequence[InodeId], txn: Txn) -> None:
+def _forget(session: Session, opens: Sequence[InodeId], stamp: int, txn: Txn) -> None:
     """Delete a session. Its volume's use goes too, or lapses and keeps the unlinked files that may be open."""
     txn.delete(keys.session(session.id))
+    end_results(txn, session.id, stamp)
     _set_lockless(session.id, False, txn)
     drop_grants(txn, session.id)
     if (use := _stored_use(txn, session)) is None:

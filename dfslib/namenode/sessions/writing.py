@@ -18,6 +18,7 @@ from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.history.snapshots import numbers
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.once import Remembered
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts, Fence
@@ -111,7 +112,7 @@ class Writing:
         not granted to the session, or was granted on a drained datanode.
         """
         refs = {ref.block: ref for commit in commits for ref in commit.blocks}
-        if (before := self._service.remembered(context)) is not None:
+        if (before := self._earlier_result(context)) is not None:
             await self._service.until_replicated()
             done, repeated = before.done, True
         else:
@@ -138,7 +139,7 @@ class Writing:
             raise FileTooLarge(f"an inline write must be at most {wire.INLINE_MAX} bytes")
         require_pieces(request.pieces)
         context = self._context(session, seq, request)
-        if (before := self._service.remembered(context)) is not None:
+        if (before := self._earlier_result(context)) is not None:
             await self._service.until_replicated()
             return _answer(before.done, request.append, len(data))
         copies = self._copies(session, request.ino)
@@ -202,6 +203,10 @@ class Writing:
                 raise BlockGone
             if extent.length <= 0 or not 0 <= extent.block_offset <= size - extent.length:
                 raise InvalidArgument("an extent lies outside of its block")
+
+    def _earlier_result(self, context: Context) -> Remembered | None:
+        may_be_retry = context.identity is not None and context.identity.may_be_retry
+        return self._service.remembered(context) if may_be_retry else None
 
     def _context(self, session: Session, seq: int, request: wire.Write | wire.Commit) -> Context:
         fence = Fence(request.ino, request.generation)

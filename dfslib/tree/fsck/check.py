@@ -456,6 +456,11 @@ def _check_requests(txn: ReadTxn) -> Iterator[Problem]:
     answers = sum(1 for _ in txn.scan(keys.REQUESTS, prefix_end(keys.REQUESTS)))
     if answers != times:
         yield Problem(f"{answers} requests have a stored result, but {times} have an expiry key")
+    ended = {keys.request_of(key) for key, _ in txn.scan(keys.ENDED_RESULTS, prefix_end(keys.ENDED_RESULTS))}
+    slots = txn.scan(keys.RESULT_SLOTS, prefix_end(keys.RESULT_SLOTS))
+    for session in {keys.session_of_slot(key) for key, _ in slots}:
+        if txn.get(keys.session(session)) is None and session.encode() not in ended:
+            yield Problem("an ended session has stored results but no expiry key")
 
 
 def _usage(txn: ReadTxn) -> Callable[[InodeId, int], dict[BlockId, int]]:
