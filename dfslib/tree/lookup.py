@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+import msgspec
+
 from dfslib.errors import NameTooLong, NotADirectory, NotFound, TooManySymlinks
 from dfslib.model import FIRST_SNAPSHOT_INODE, NAME_MAX, ROOT, SYMLINKS_MAX, Attr, FileType, InodeId
 from dfslib.tree import keys, records
@@ -15,7 +17,7 @@ _WALKED_MAX: Final = 4096
 """The most components in one path walk, including those of symbolic links: twice what a path can have."""
 
 
-class TreePath(NamedTuple):
+class TreePath(msgspec.Struct, frozen=True):
     """A parsed path: its components, which may include '..', and whether a trailing slash requires a directory.
 
     In a path that `is_literal`, no symbolic link is followed, and `.snapshots` is not entered.
@@ -37,54 +39,59 @@ class Location(NamedTuple):
     attr: Attr | None
 
 
-def resolve(txn: ReadTxn, path: TreePath, *, follow: bool = True, top: Attr | None = None) -> Location:
-    """Resolve `path` from the root, whose '..' is itself, or from `top`. The last component need not exist.
+def resolve(
+    txn: ReadTxn, path: TreePath, *, follow: bool = True, top: InodeId = ROOT, searched: set[InodeId] | None = None
+) -> Location:
+    """Resolve `path` from the directory `top`. The root's '..' is itself, and the last component need not exist.
 
-    Symbolic links are followed; the last one only with `follow` or a trailing slash. Raises NotFound or NotADirectory
-    for an intermediate component, TooManySymlinks, NameTooLong.
+    Symbolic links are followed; the last one only with `follow` or a trailing slash. The directories in which a name is
+    looked up are added to `searched`. Raises NotFound or NotADirectory for an intermediate component, TooManySymlinks,
+    NameTooLong.
     """
     must_be_dir = path.must_be_dir
     follow = follow or must_be_dir
     dir_or_nothing = False  # set if the last link's target ends in a slash: nothing can be created through it
     pending = list(reversed(path.names))
-    directory = _root(txn) if top is None else top
-    here = Location(directory.parent, b"", directory)
+    directory = top
     links = walked = 0
     while pending:
         walked += 1
         if walked > _WALKED_MAX:
             raise TooManySymlinks
+        if searched is not None:
+            searched.add(directory)
         name = pending.pop()
         if name == b"..":
-            directory = records.get_directory(txn, directory.parent)
-            here = Location(directory.parent, b"", directory)
+            directory = records.get_directory(txn, records.named_attr(txn, directory).parent).ino
             continue
         if len(name) > NAME_MAX:
             raise NameTooLong  # only possible in a link's target
-        dentry = records.get_dentry(txn, directory.ino, name)
+        dentry = records.get_dentry(txn, directory, name)
         if dentry is None or (path.is_literal and dentry.ino >= FIRST_SNAPSHOT_INODE):
-            require_entries(txn, directory.ino, [name, *reversed(pending), *([b""] if must_be_dir else [])])
+            records.named_attr(txn, directory)  # damage must not look like a missing file
+            require_entries(txn, directory, [name, *reversed(pending), *([b""] if must_be_dir else [])])
             if pending or dir_or_nothing:
                 raise NotFound
-            return Location(directory.ino, name, None)
+            return Location(directory, name, None)
+        if pending and dentry.type is FileType.DIRECTORY:
+            directory = dentry.ino
+            continue
         child = records.named_attr(txn, dentry.ino)
         if child.type is FileType.SYMLINK and (pending or follow) and not path.is_literal:
             links += 1
             if links > SYMLINKS_MAX:
                 raise TooManySymlinks
             if child.target.startswith(b"/"):
-                directory = _root(txn)
-            here = Location(directory.parent, b"", directory)
+                directory = ROOT
             if not pending and child.target.endswith((b"/", b"/.")):
                 must_be_dir = dir_or_nothing = True
             pending += [part for part in reversed(child.target.split(b"/")) if part not in (b"", b".")]
             continue
-        here = Location(directory.ino, name, child)
-        if child.is_dir:
-            directory = child
-        elif pending or must_be_dir:
+        if pending or (must_be_dir and not child.is_dir):
             raise NotADirectory
-    return here
+        return Location(directory, name, child)
+    end = _root(txn) if directory == ROOT else records.named_attr(txn, directory)
+    return Location(end.parent, b"", end)
 
 
 def _root(txn: ReadTxn) -> Attr:

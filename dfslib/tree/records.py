@@ -236,18 +236,16 @@ def get_stored_dentry(txn: ReadTxn, parent: InodeId, name: bytes) -> Dentry | No
 
 
 def put_dentry(txn: Txn, parent: InodeId, name: bytes, ino: InodeId, kind: FileType) -> None:
-    """Create or replace a directory entry. Raises Exported if the directory is an export (exports.py)."""
+    """Create a directory entry under a free name. Raises Exported if the directory is an export (exports.py)."""
     if txn.get(keys.export(parent)) is not None:
         raise Exported("the new name is in an exported directory, whose files are on another machine")
-    if (replaced := get_stored_dentry(txn, parent, name)) is not None:
-        txn.delete(keys.name(replaced.ino, parent, name))
     txn.put(keys.dentry(parent, name), encode(Dentry(ino, kind)))
     txn.put(keys.name(ino, parent, name), b"")
 
 
-def delete_dentry(txn: Txn, parent: InodeId, name: bytes) -> None:
-    if (dentry := get_dentry(txn, parent, name)) is not None:
-        txn.delete(keys.name(dentry.ino, parent, name))
+def delete_dentry(txn: Txn, parent: InodeId, name: bytes, ino: InodeId) -> None:
+    """Delete the directory entry that refers to `ino`."""
+    txn.delete(keys.name(ino, parent, name))
     txn.delete(keys.dentry(parent, name))
 
 

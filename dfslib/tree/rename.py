@@ -39,9 +39,10 @@ def rename(
     moved = _at(txn, source)
     if moved is None:
         raise NotFound
-    records.get_directory(txn, target.parent)
-    _require_attached_target(txn, source, target)
-    projects.require_same_project(txn, source.parent, target.parent)
+    if source.parent != target.parent:
+        records.get_directory(txn, target.parent)
+        _require_attached_target(txn, source, target)
+        projects.require_same_project(txn, source.parent, target.parent)
     replaced = _at(txn, target)
     if replaced is not None and noreplace:
         raise Exists
@@ -52,7 +53,7 @@ def rename(
             return moved
         _remove_target(txn, target, moved, replaced, now_ns)
     moved = _move(txn, moved, source, target, now_ns)
-    records.delete_dentry(txn, *source)
+    records.delete_dentry(txn, *source, moved.ino)
     moved = _after_move(txn, moved, source, target)
     if whiteout is not None:
         txn.end_step()  # a separate event
@@ -72,6 +73,8 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
         if attr.is_dir and is_within(txn, place.parent, attr.ino):
             raise InvalidArgument("a directory cannot be moved below itself")
     if first.ino != second.ino:
+        records.delete_dentry(txn, *one, first.ino)
+        records.delete_dentry(txn, *other, second.ino)
         first, second = _move(txn, first, one, other, now_ns), _move(txn, second, other, one, now_ns)
         _after_move(txn, first, one, other)
         _after_move(txn, second, other, one)

@@ -37,7 +37,7 @@ def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
     if attr.is_dir:
         raise IsADirectory
     require_mutable(attr)
-    records.delete_dentry(txn, parent, name)
+    records.delete_dentry(txn, parent, name, attr.ino)
     shared_names.after_unlink(txn, parent, name, attr.ino, now_ns)
     touch_parent(txn, parent, now_ns)
     drop_link(txn, attr, now_ns)
@@ -50,7 +50,7 @@ def rmdir(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
         raise NotADirectory
     if not records.is_empty(txn, attr.ino):
         raise NotEmpty
-    records.delete_dentry(txn, parent, name)
+    records.delete_dentry(txn, parent, name, attr.ino)
     touch_parent(txn, parent, now_ns, subdirectories=-1)
     _delete_directory(txn, attr)
 
@@ -68,7 +68,7 @@ def detach(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
     else:
         require_none_below(txn, attr.ino)
         projects.before_detach(txn, attr.ino, parent)
-        records.delete_dentry(txn, parent, name)
+        records.delete_dentry(txn, parent, name, attr.ino)
         touch_parent(txn, parent, now_ns, subdirectories=-1)
         records.put_state(txn, keys.detached(attr.ino))
 
@@ -96,7 +96,7 @@ def _reap_directory(txn: Txn, ino: InodeId, limit: int, now_ns: int) -> int:
     """Remove up to `limit` entries of a detached directory, itself included, and return how many."""
     directory, done, moved = records.get_attr(txn, ino), 0, 0
     for name, dentry in islice(records.scan_dentries(txn, ino), limit):
-        records.delete_dentry(txn, ino, name)
+        records.delete_dentry(txn, ino, name, dentry.ino)
         if dentry.type is FileType.DIRECTORY:
             projects.before_detach(txn, dentry.ino, ino)
             records.put_state(txn, keys.detached(dentry.ino))

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
+import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError, NotEnoughDatanodes
@@ -33,7 +34,7 @@ this goes to datanodes first.
 """
 
 
-class Stored(NamedTuple):
+class Stored(msgspec.Struct, frozen=True):
     """The result of a write of `size` bytes. `replicas` is the number of datanodes that hold them, or soon will."""
 
     done: Done

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+import msgspec
 
 from dfslib.errors import DfsError
 from dfslib.tree.lookup import TreePath
 from dfslib.wire.paths import display, split_path
 
 
-class RequestPath(NamedTuple):
+class RequestPath(msgspec.Struct, frozen=True):
     """A requested path, both parsed and as text for error messages. With a `bucket`, it starts at that directory."""
 
     path: TreePath

@@ -64,7 +64,7 @@ def entry(parent: InodeId, name: bytes, ino: InodeId, kind: FileType) -> Callabl
 
 
 def no_entry(parent: InodeId, name: bytes) -> Callable[[Txn], None]:
-    return lambda txn: records.delete_dentry(txn, parent, name)
+    return lambda txn: records.delete_dentry(txn, parent, name, records.get_dentry(txn, parent, name).ino)
 
 
 def chunk(index: int, change: Callable[[list[Extent]], list[Extent]]) -> Callable[[Txn], None]:
@@ -93,7 +93,7 @@ def dropped(key: bytes) -> Callable[[Txn], None]:
 def circle(txn: Txn) -> None:
     """`d` out of the root and into its own `below`: every count is right, and nobody gets there."""
     root, below = records.get_attr(txn, ROOT), records.get_attr(txn, BELOW)
-    records.delete_dentry(txn, ROOT, b"d")
+    records.delete_dentry(txn, ROOT, b"d", DIRECTORY)
     records.put_attr(txn, replace(root, nlink=root.nlink - 1))
     records.put_dentry(txn, BELOW, b"d", DIRECTORY, FileType.DIRECTORY)
     records.put_attr(txn, replace(below, nlink=below.nlink + 1))

@@ -7,8 +7,9 @@ move may `overwrite`, and whether WebDAV's `locks` apply.
 from __future__ import annotations
 
 import enum
-from typing import ClassVar, NamedTuple
+from typing import ClassVar
 
+import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import (
@@ -60,7 +61,7 @@ class PathOperation(Operation, frozen=True):
     place: ByPath
 
 
-class Writable(NamedTuple):
+class Writable(msgspec.Struct, frozen=True):
     """What is known about a write before its body arrives.
 
     `present` is the file that it replaces or extends, or None if it creates one. It overwrites `replaced_bytes`, and

@@ -12,6 +12,9 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
+import msgspec
+from msgspec.structs import replace
+
 from dfslib.errors import InvalidArgument, SourceChanged
 from dfslib.model import Attr, BlockRef, Extent, InodeId
 from dfslib.namenode.operations.by_path.multipart import SLOT_BYTES, find_upload, slot_of
@@ -29,7 +32,7 @@ EXTENTS_MAX: Final = 500
 """About 15 ms of the writer's time, if each extent has its own block."""
 
 
-class Content(NamedTuple):
+class Content(msgspec.Struct, frozen=True):
     """Extents from offset 0 on, and the new blocks that they use, or else the `upload` that holds the extents.
 
     The upload `ends` is dropped after the write.
@@ -132,7 +135,7 @@ def read_source(txn: ReadTxn, source: Source, target: ByPath, assembled: Assembl
         raise InvalidArgument("the list of parts is malformed")
     starts = map(slot_of, source.numbers)
     spans = [range(start, start + size) for start, size in zip(starts, source.parts.sizes, strict=True)]
-    return share(txn, file, spans, assembled)._replace(ends=file.ino)
+    return replace(share(txn, file, spans, assembled), ends=file.ino)
 
 
 def share(txn: ReadTxn, file: Attr, spans: Sequence[range], assembled: Assembled | None) -> Content:

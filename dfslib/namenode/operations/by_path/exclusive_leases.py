@@ -1,18 +1,16 @@
-"""Recalls the directories leased to mounts that a request by path depends on. Other exclusive leases stay in place."""
+"""Finds the directories leased to mounts that a request by path depends on. Only those are recalled."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import suppress
-from functools import partial
+from collections.abc import Collection, Iterable, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
 from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId
-from dfslib.tree import keys, records
+from dfslib.tree import records
 from dfslib.tree.lookup import TreePath, is_below, resolve
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.transactions.engine import ReadTxn
 
 _EXAMINED_MAX: Final = 2000
 """Locating this many directories takes about 20 ms."""
@@ -40,42 +38,23 @@ class DirectoryLeases(Protocol):
         ...
 
 
-class _RecordingTxn:
-    """A ReadTxn that records the inodes that are read."""
+def held_along(leases: DirectoryLeases, paths: Iterable[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
+    """Return the directories leased to mounts that lie along `paths` or directly below their last components.
 
-    def __init__(self, txn: ReadTxn) -> None:
-        self._txn = txn
-        self.number = txn.number
-        self.inodes: set[InodeId] = set()
-
-    def get(self, key: bytes) -> bytes | None:
-        if key[:1] == keys.INODES:
-            self.inodes.add(keys.inode_of(key))
-        return self._txn.get(key)
-
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return self._txn.scan(start, end)
-
-
-async def recall_paths(
-    engine: MetadataEngine,
-    leases: DirectoryLeases,
-    paths: Iterable[TreePath],
-    *,
-    is_deep: bool = False,
-    may_wait: bool = True,
-) -> None:
-    """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
-
-    Raises Unavailable, with the mount's name, if that takes too long. Without `may_wait` it raises that at once, but
-    still sends the recalls, so that a retry succeeds if the mounts are healthy.
+    With `is_deep`, those at any depth below are included.
     """
-    if not leases.directories():
-        return
-    paths, until_s = list(paths), leases.deadline_s() if may_wait else 0.0
-    paths += [_collapsed(path) for path in paths if b".." in path.names]
-    while held := engine.read(partial(_held, leases, paths, is_deep)):  # a flush may change how a path resolves
-        await leases.recall_directories(held, until_s=until_s)
+    directories: set[InodeId] = set()
+    for path in paths:
+        for spelling in (path, _collapsed(path)) if b".." in path.names else (path,):
+            try:
+                end = resolve(txn, spelling, searched=directories).attr
+            except DfsError:  # the error depends only on the directories searched so far
+                continue
+            if end is not None and end.is_dir:
+                directories.add(end.ino)
+                if end.nlink > 2:  # it has subdirectories
+                    directories.update(_below(txn, end.ino, leases, is_deep))
+    return leases.held_by_others(None, directories)
 
 
 def _collapsed(path: TreePath) -> TreePath:
@@ -87,20 +66,6 @@ def _collapsed(path: TreePath) -> TreePath:
         else:
             names.append(name)
     return TreePath(names)
-
-
-def _held(leases: DirectoryLeases, paths: Sequence[TreePath], is_deep: bool, txn: ReadTxn) -> list[InodeId]:
-    """Return the directories leased to mounts that lie along `paths` or directly below their last components.
-
-    With `is_deep`, those at any depth below are included.
-    """
-    visited = _RecordingTxn(txn)
-    for path in paths:
-        with suppress(DfsError):  # the error depends only on the inodes visited so far
-            end = resolve(visited, path).attr
-            if end is not None and end.is_dir and end.nlink > 2:  # it has subdirectories
-                visited.inodes.update(_below(txn, end.ino, leases, is_deep))
-    return leases.held_by_others(None, visited.inodes)
 
 
 def _below(txn: ReadTxn, top: InodeId, leases: DirectoryLeases, is_deep: bool) -> Sequence[InodeId]:

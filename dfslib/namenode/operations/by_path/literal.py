@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from dfslib.errors import (
     Exists,
     InvalidArgument,
@@ -18,7 +20,7 @@ from dfslib.errors import (
     NotFound,
     ReadOnly,
 )
-from dfslib.model import NAME_MAX, SNAPSHOTS, Attr, FileType
+from dfslib.model import NAME_MAX, ROOT, SNAPSHOTS, Attr, FileType
 from dfslib.namenode.operations.by_path.descriptions import is_object
 from dfslib.tree.buckets import BUCKETS, Bucket, find_bucket
 from dfslib.tree.lookup import Location, TreePath, resolve
@@ -55,7 +57,7 @@ def get_bucket(txn: ReadTxn, name: str | None) -> Bucket:
 
 def any_entry(txn: ReadTxn, target: RequestPath) -> Location:
     """Resolve a path, whatever its type and its trailing slash. Raises NoSuchBucket, and the errors of `resolve`."""
-    top = None if target.bucket is None else get_bucket(txn, target.bucket).attr
+    top = ROOT if target.bucket is None else get_bucket(txn, target.bucket).attr.ino
     for name in target.path.names:
         if name in (b"", b".", b"..") or b"\0" in name:
             raise InvalidArgument("a key is a path, so it cannot contain NUL or a segment that is empty, '.' or '..'")
@@ -133,7 +135,7 @@ def _new_key(txn: ReadTxn, target: RequestPath) -> Location:
     names = target.path.names
     if SNAPSHOTS in names:  # only an entry that a mount has stored under this name can be used
         last = max(depth for depth, name in enumerate(names, 1) if name == SNAPSHOTS)
-        found = _find(txn, target._replace(path=target.path._replace(names=names[:last])))
+        found = _find(txn, replace(target, path=replace(target.path, names=names[:last])))
         if found is None or found.attr is None:  # no AccessDenied, which tools that mirror a tree skip silently
             raise InvalidArgument("a key cannot have the segment .snapshots, which is reserved: rename or exclude it")
     try:

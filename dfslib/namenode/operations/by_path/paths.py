@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final, Protocol, TypeVar
 
 from dfslib.errors import AccessDenied, Exported, NotFound
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.operations.by_path.exclusive_leases import DirectoryLeases, recall_paths
+from dfslib.namenode.operations.by_path.exclusive_leases import DirectoryLeases, held_along
 from dfslib.namenode.operations.by_path.exported import ExportClient, ExportedEntry, ExportPath
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
@@ -65,8 +66,7 @@ class Paths:
         `other` is the request's second path, such as the destination of a rename. `is_deep` also waits for changes
         anywhere below the paths; writes need it, and so do reads of whole trees. The path need not exist.
         """
-        if self._leases.directories():
-            await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
+        await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
         return ClientPath(self._service, self._exports, self._listings, who, target)
 
     @property
@@ -77,9 +77,17 @@ class Paths:
     async def recall(self, paths: Iterable[TreePath], *, is_deep: bool = False, may_wait: bool = True) -> None:
         """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
 
-        Only requests that resolve many paths themselves call this directly. Raises Unavailable if a mount is late.
+        Only requests that resolve many paths themselves call this directly. Raises Unavailable, with the mount's name,
+        if that takes too long. Without `may_wait` it raises that at once, but still sends the recalls, so that a retry
+        succeeds if the mounts are healthy.
         """
-        await recall_paths(self._engine, self._leases, paths, is_deep=is_deep, may_wait=may_wait)
+        leases = self._leases
+        if not leases.directories():
+            return
+        find_held = partial(held_along, leases, list(paths), is_deep)
+        until_s = leases.deadline_s() if may_wait else 0.0
+        while held := self._engine.read(find_held):  # a flush may change how a path resolves
+            await leases.recall_directories(held, until_s=until_s)
 
     async def until_snapshots_expire(self) -> None:
         """Wait until mounts no longer show what has just been removed from snapshots. That takes about a second."""

@@ -113,8 +113,8 @@ class ChangeRoutes:
         body, size = self._body_of(http), http.content_length
 
         async def in_tree() -> web.Response:
-            done, replicas, _ = await self._files.store(operation, _fingerprinted(body, context), size, context)
-            return answer_change(done, path.target.raw, replicas if isinstance(operation, Put) else None)
+            stored = await self._files.store(operation, _fingerprinted(body, context), size, context)
+            return answer_change(stored.done, path.target.raw, stored.replicas if isinstance(operation, Put) else None)
 
         async def in_export(entry: ExportedEntry) -> web.Response:
             upload, parents = ExportUpload(body, size, payer_of(http), conditions, append=True), False
