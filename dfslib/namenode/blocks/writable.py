@@ -62,6 +62,20 @@ class WritableNodes:
         """The bytes that running streams may still write to each datanode. Only placement counts them."""
         self._sent: dict[BlockId, _Sent] = {}
 
+    def has_ample_space(self, size: int) -> bool:
+        """Return whether a write of `size` bytes, with any replication, need neither wait nor be refused.
+
+        This looks at only a few datanodes, and assumes that all share one disk. False calls for the exact checks.
+        """
+        now_s, missing = self._monotonic(), self._required(REPLICATION_ALL)
+        needed = self.held.needed_for(size) * self._registry.count + 2 * sum(self._streaming.values())
+        for node in self._registry.all():
+            if node.available_bytes > needed and self._registry.is_writable(node, now_s):
+                missing -= 1
+                if not missing:
+                    return True
+        return False
+
     def for_block(self, copies: int, full: Collection[NodeId] = ()) -> list[Datanode]:
         """Return the candidates for a block, without those that the writer found `full`. Raises NotEnoughDatanodes or
         NoSpace.

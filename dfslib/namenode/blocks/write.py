@@ -64,6 +64,7 @@ class BlockWriter:
         # The writer's users also need these.
         self.copies: Final = context.copies
         self.required: Final = context.required
+        self.has_ample_space: Final = writable.has_ample_space
         self.check_space: Final = writable.check_space
         self.must_wait: Final = writable.must_wait
         self.wait_for_space: Final = writable.wait_for_space
@@ -95,6 +96,8 @@ class BlockWriter:
 
         They may still be rejoining after a start or failover, or be full of automatic snapshots.
         """
+        if self._writable.has_ample_space(size):
+            return
         for _ in range(_POLLS):
             now = self._monotonic()
             if not self._registry.may_come_back(now) or len(self._registry.alive(now)) >= self.required(copies):

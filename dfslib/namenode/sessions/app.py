@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from typing import Final
 
 from aiohttp import WSMsgType, web
@@ -77,6 +77,8 @@ log = logging.getLogger("dfs.sessions")
 
 _NOT_IDEMPOTENT: Final = frozenset({Open, Close, Allocate})
 """Requests that need no transaction but are not idempotent, so their answers are kept for retries."""
+_READ_AGAIN: Final = frozenset({Layout, Entries, Described, Found, Listing, Parts, Uploads})
+"""Results that a retry reads again. Keeping them could evict answers that cannot be reproduced."""
 _HEARTBEAT_S: Final = 10.0
 _KEEPALIVE_S: Final = 1.0
 """How often to send a pong while not reading. A mount drops its connection and caches after seconds of silence."""
@@ -156,8 +158,8 @@ class SessionRoutes:
             return
         except TimeoutError:
             return
-        try:
-            await self._serve(session, socket, connection)
+        try:  # in a task of its own, so that a message does not resume every middleware around this handler
+            await asyncio.create_task(self._serve(session, socket, connection), name="session reading")
         finally:
             self._sessions.disconnected(session, connection)
 
@@ -242,15 +244,23 @@ class SessionRoutes:
             else:
                 self._count(session, 1, 0, 0)
                 self._handle(session, request)
-            await connection.until_read()
-            session.throttle(self._limits.slow(session.payer))
-            while not await session.wait_for_capacity(_KEEPALIVE_S):
-                self._sessions.note_message(session)  # its messages are not being read
+            delay_s = self._limits.slow(session.payer)
+            if delay_s > 0 or session.is_full or connection.is_backlogged:
                 try:
-                    await socket.pong()  # the mount's pings are queued behind its unread requests
+                    await self._pause(session, socket, connection, delay_s)
                 except ConnectionError:
                     return
             await asyncio.sleep(0)  # let other clients run between buffered requests
+
+    async def _pause(
+        self, session: Session, socket: web.WebSocketResponse, connection: Connection, delay_s: float
+    ) -> None:
+        """Wait until the mount has read its answers, is within its rate limit, and has few changes running."""
+        await connection.until_read()
+        session.throttle(delay_s)
+        while not await session.wait_for_capacity(_KEEPALIVE_S):
+            self._sessions.note_message(session)  # its messages are not being read
+            await socket.pong()  # the mount's pings are queued behind its unread requests
 
     def _note_time(self, session: Session, time_ms: int) -> None:
         if time_ms and self._clock is not None:
@@ -295,28 +305,25 @@ class SessionRoutes:
         if waits and not session.may_ask_for_locks:
             session.answer(Failure(seq, TooManyLocks.code))
             return
-        session.running[seq] = asyncio.create_task(self._change(session, request, waits), name=f"request {seq}")
+        session.start(seq, self._change(session, request), is_lock_request=waits)
 
     def _postpone(self, session: Session, request: Request, directories: list[InodeId]) -> None:
         """Postpone a request until other mounts have flushed and returned these directories."""
-        later = self._handle_after_recall(session, request, directories)
-        session.running[request.seq] = asyncio.create_task(later, name=f"later {request.seq}")
+        session.start(request.seq, self._handle_after_recall(session, request, directories))
 
     async def _handle_after_recall(self, session: Session, request: Request, directories: list[InodeId]) -> None:
         try:
-            with session.changing(), suppress(Unavailable):  # `_handle` then leaves it to the next namenode
+            with suppress(Unavailable):  # `_handle` then leaves it to the next namenode
                 await self._sessions.leases.recall_directories(directories, session)
         finally:
-            session.running.pop(request.seq, None)
+            session.finished(request.seq)
         self._handle(session, request)
 
-    async def _change(self, session: Session, request: Request, waits: bool) -> None:
+    async def _change(self, session: Session, request: Request) -> None:
         seq = request.seq
         try:
-            with nullcontext() if waits else session.changing():
-                result = await self._requests.change(session, seq, request.operation)
-            # A layout or listing is read again on a retry. Keeping it could evict answers that cannot be reproduced.
-            is_read = isinstance(result, Layout | Entries | Described | Found | Listing | Parts | Uploads)
+            result = await self._requests.change(session, seq, request.operation)
+            is_read = type(result) in _READ_AGAIN
             (session.send if is_read else session.answer)(Answer(seq, result))
         except Undecided:  # with no answer, the mount retries under the same number, so it is applied once
             if session.connection is not None:
@@ -330,8 +337,7 @@ class SessionRoutes:
             text = f"unexpected {type(error).__name__}: see the namenode's log"
             session.answer(Failure(seq, InputOutput.code, text))
         finally:
-            session.running.pop(seq, None)
-            session.results.answered(seq)
+            session.finished(seq)
 
     def _disconnect_unless_leader(self, session: Session) -> bool:
         """Close the connection and return True if this namenode is stopping or may no longer be the leader.

@@ -31,23 +31,24 @@ class Connection:
         self.socket = socket
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
-        self._wake = asyncio.Event()
+        self._idle: asyncio.Future[None] | None = None
+        """What `run` awaits while it has nothing to do."""
+        self.is_backlogged = False
+        """Whether the queue exceeds _UNREAD_MAX."""
         self._read = asyncio.Event()
-        """Clear while the queue exceeds _UNREAD_MAX."""
-        self._read.set()
         self._abort_reason: bytes | None = None
         self._finishing = False
 
     def finish(self) -> None:
         """Make `run` return once the queue is empty."""
         self._finishing = True
-        self._wake.set()
+        self._wake()
 
     def abort(self, reason: bytes) -> None:
         """Discard the queue and close the connection. The mount drops its caches when it reconnects."""
         if self._abort_reason is None:
             self._abort_reason = reason
-            self._wake.set()
+            self._wake()
 
     def send(self, message: FromNamenode) -> None:
         self.send_frame(encode(message))
@@ -58,34 +59,45 @@ class Connection:
         self._queue.append(frame)
         self._queued_bytes += len(frame)
         if self._queued_bytes > _UNREAD_MAX:
+            self.is_backlogged = True
             self._read.clear()
         if self._queued_bytes > _QUEUE_MAX:
             self.abort(b"too slow")
-        self._wake.set()
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._idle is not None and not self._idle.done():
+            self._idle.set_result(None)
+
+    def _end_backlog(self) -> None:
+        self.is_backlogged = False
+        self._read.set()
 
     async def until_read(self) -> None:
         """Wait until the mount has read most of its answers, or the connection has ended."""
-        await self._read.wait()
+        if self.is_backlogged:
+            await self._read.wait()
 
     async def run(self) -> None:
         """Send frames until the connection is lost or aborted, or the queue is empty after `finish`."""
         try:
             while self._abort_reason is None:
-                if self._finishing and not self._queue:
-                    return
-                await self._wake.wait()
-                self._wake.clear()
-                while self._queue and self._abort_reason is None:
+                if self._queue:
                     frame = self._queue.popleft()
                     self._queued_bytes -= len(frame)
-                    if self._queued_bytes <= _UNREAD_MAX:
-                        self._read.set()
+                    if self.is_backlogged and self._queued_bytes <= _UNREAD_MAX:
+                        self._end_backlog()
                     await self.socket.send_bytes(frame)
+                elif self._finishing:
+                    return
+                else:
+                    self._idle = asyncio.get_running_loop().create_future()
+                    await self._idle
         except ConnectionError:
             self.abort(b"gone")
             return
         finally:
-            self._read.set()
+            self._end_backlog()
         await self.close(WSCloseCode.TRY_AGAIN_LATER, self._abort_reason)
 
     async def close(self, code: int = WSCloseCode.GOING_AWAY, reason: bytes = b"") -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import NamedTuple
+from typing import Final
+
+import msgspec
 
 from dfslib.errors import BlockGone
 from dfslib.model import BlockId, InodeId
@@ -13,8 +15,10 @@ from dfslib.namenode.sessions.locking.waits import LockWaits
 from dfslib.namenode.sessions.session import Session
 from dfslib.tree.transactions.engine import ReadTxn
 
+_NOTHING_TO_HOLD: Final = nullcontext()
 
-class Fence(NamedTuple):
+
+class Fence(msgspec.Struct, frozen=True):
     """The file whose content a request changes, and the generation of the mount's locks on that file."""
 
     ino: InodeId
@@ -44,10 +48,10 @@ class Contexts:
 
         def holding(_: ReadTxn) -> AbstractContextManager[None]:
             if fence is not None:
-                self._locks.check(session.id, *fence)
-            if any(block not in session.blocks for block in blocks):
+                self._locks.check(session.id, fence.ino, fence.generation)
+            if not all(map(session.blocks.__contains__, blocks)):
                 raise BlockGone
-            return nullcontext()
+            return _NOTHING_TO_HOLD
 
         return Context(
             who=session.who,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
@@ -93,10 +93,12 @@ class Session:
         self._pins: dict[int, tuple[float, Sequence[BlockId]]] = {}
         """For each of a gateway's downloads, when its pin expires and the blocks that it needs."""
         self.running: dict[int, asyncio.Task[None]] = {}
-        self._changes = 0
+        self._lock_requests: set[int] = set()
+        """Those of `running` that may wait for a later request. All others count as changes."""
         self._recalling = 0
+        self.is_full = False
+        """Whether so many changes are running that no further requests are read."""
         self._has_capacity = asyncio.Event()
-        self._has_capacity.set()
         self._throttled_until_s = 0.0
         self._answers: OrderedDict[int, bytes] = OrderedDict()
         """Encoded answers, oldest first, kept until the mount acknowledges them."""
@@ -164,14 +166,22 @@ class Session:
             if key[:1] == keys.DENTRIES and value is not None:
                 self.learned.follow(keys.parent_of(key), keys.name_of(key), records.decode_dentry(value).ino)
 
-    @contextmanager
-    def changing(self) -> Iterator[None]:
-        """Count a mutating request as in progress during the block. Too many of them pause reading from the mount."""
-        self._count_changes(1)
-        try:
-            yield
-        finally:
-            self._count_changes(-1)
+    def start(self, seq: int, work: Coroutine[None, None, None], *, is_lock_request: bool = False) -> None:
+        """Run a request in a task, which must call `finished`."""
+        self.running[seq] = asyncio.get_running_loop().create_task(work, name=f"request {seq}")
+        if is_lock_request:
+            self._lock_requests.add(seq)
+        elif len(self.running) - len(self._lock_requests) >= _CHANGES_MAX:
+            self.is_full = True
+            self._has_capacity.clear()
+
+    def finished(self, seq: int) -> None:
+        del self.running[seq]
+        self._lock_requests.discard(seq)
+        self.results.answered(seq)
+        if self.is_full and len(self.running) - len(self._lock_requests) < _CHANGES_MAX:
+            self.is_full = False
+            self._has_capacity.set()
 
     @contextmanager
     def recalling(self) -> Iterator[bool]:
@@ -182,10 +192,6 @@ class Session:
         finally:
             self._recalling -= 1
 
-    def _count_changes(self, more: int) -> None:
-        self._changes += more
-        (self._has_capacity.set if self._changes < _CHANGES_MAX else self._has_capacity.clear)()
-
     def throttle(self, seconds: float) -> None:
         """Read no further requests for this long."""
         if seconds > 0:
@@ -194,19 +200,20 @@ class Session:
     async def wait_for_capacity(self, within_s: float) -> bool:
         """Return True as soon as another request may be read, or False after `within_s`."""
         delay_s = self._throttled_until_s - asyncio.get_running_loop().time()
-        if delay_s <= 0 and self._has_capacity.is_set():
-            return True  # the usual case, which needs no timer
+        if delay_s <= 0 and not self.is_full:
+            return True
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 if delay_s > 0:
                     await asyncio.sleep(delay_s)
-                await self._has_capacity.wait()
+                if self.is_full:
+                    await self._has_capacity.wait()
                 return True
         return False
 
     @property
     def may_ask_for_locks(self) -> bool:
-        return len(self.running) - self._changes < _LOCKS_MAX
+        return len(self._lock_requests) < _LOCKS_MAX
 
     def send(self, message: Answer | Failure | Nodes | Recall | Waiting | QuotasChanged | VolumeWanted) -> None:
         if self.connection is not None:

@@ -5,14 +5,13 @@ writes that are sent inline, most of them deferred (blocks/deferral.py).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 from msgspec.structs import replace
 
 from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument, Stale
 from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
 from dfslib.namenode.access.clients import require_writing
-from dfslib.namenode.blocks.deferral import Deferral
+from dfslib.namenode.blocks.deferral import TOTAL_MAX, Deferral
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.unsynced import Unsynced
 from dfslib.namenode.blocks.write import BlockWriter
@@ -134,7 +133,7 @@ class Writing:
 
     async def write(self, session: Session, seq: int, request: wire.Write) -> wire.Attributes:
         require_writing(session.who)
-        data = b"".join(piece.data for piece in request.pieces)
+        data = b"".join([piece.data for piece in request.pieces])
         if len(data) > wire.INLINE_MAX:
             raise FileTooLarge(f"an inline write must be at most {wire.INLINE_MAX} bytes")
         require_pieces(request.pieces)
@@ -142,17 +141,21 @@ class Writing:
         if (before := self._earlier_result(context)) is not None:
             await self._service.until_replicated()
             return _answer(before.done, request.append, len(data))
-        copies = self._copies(session, request.ino)
+        copies = None if self._writer.has_ample_space(TOTAL_MAX) else self._copies(session, request.ino)
         admission = self._deferral.admit(request.ino, len(data), copies)
         if admission is not None:
             block = self._deferral.new_id()
             deferred = Deferred(block, data, admission.may_stay)
             operation = write_of(request, wire.placed(request.pieces, block, 0), deferred=deferred)
-            with admission, suppress(NotDeferred):
-                done, repeated, _ = await self._service.run(operation, context)
-                # An earlier attempt may have gone to datanodes instead, without a sync.
+            try:
+                with admission:
+                    done, repeated, _ = await self._service.run(operation, context)
+            except NotDeferred:
+                pass
+            else:  # an earlier attempt may have gone to datanodes instead, without a sync
                 answer = _answer(done, request.append, len(data))
                 return answer if repeated else replace(answer, synced=True, block=block)
+        copies = self._copies(session, request.ino)
         return _answer(await self._store(context, request, data, copies), request.append, len(data))
 
     async def _store(self, context: Context, request: wire.Write, data: bytes, copies: int) -> Done:

@@ -104,3 +104,11 @@ def test_it_waits_for_one_that_has_not_answered_in_time() -> None:
     registry.refused_for_space(NodeId("b"))
     assert type(writable.space_error("", 2, is_one_late=True)) is NotEnoughDatanodes
     assert type(writable.space_error("", 2)) is NoSpace
+
+
+@pytest.mark.parametrize(("b", "is_ample"), [(1 << 30, True), (200 << 20, False), (0, False)])
+def test_space_is_ample_only_if_enough_datanodes_could_share_one_disk(b: int, is_ample: bool) -> None:
+    registry, writable = cluster(a=1 << 30, b=b, c=1 << 20)
+    assert writable.has_ample_space(100 << 20) == is_ample
+    registry.refused_for_space(NodeId("a"))
+    assert not writable.has_ample_space(100 << 20)

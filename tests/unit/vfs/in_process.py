@@ -74,6 +74,9 @@ class _Blocks:
     def copies(self, replication: int) -> int:
         return 1
 
+    def has_ample_space(self, size: int) -> bool:
+        return False
+
     def schedule_all_reports(self) -> None: ...
     def recheck_holders(self, blocks: object) -> None: ...
 
