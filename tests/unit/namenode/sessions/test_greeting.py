@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -125,13 +124,19 @@ def test_a_mount_whose_requests_are_not_taken_for_now_hears_that_the_namenode_is
         socket = await namenode.client.ws_connect("/session", autoping=False)
         await socket.send_bytes(encode(replace(NEW, session=session.id)))
         await socket.receive(30)
-        with ExitStack() as at_work:
-            while await session.wait_for_capacity(0):
-                at_work.enter_context(session.changing())
-            for seq in (1, 2):
-                await socket.send_bytes(encode(Request(seq, CancelLock(9), 0)))
-            assert decode_from_namenode((await socket.receive(30)).data) == Answer(1, Done())
-            assert (await socket.receive(30)).type is aiohttp.WSMsgType.PONG
+        over = asyncio.Event()
+
+        async def change(seq: int) -> None:
+            await over.wait()
+            session.finished(seq)
+
+        while await session.wait_for_capacity(0):
+            session.start(seq := 100 + len(session.running), change(seq))
+        for seq in (1, 2):
+            await socket.send_bytes(encode(Request(seq, CancelLock(9), 0)))
+        assert decode_from_namenode((await socket.receive(30)).data) == Answer(1, Done())
+        assert (await socket.receive(30)).type is aiohttp.WSMsgType.PONG
+        over.set()
         while (message := await socket.receive(30)).type is aiohttp.WSMsgType.PONG:
             pass
         assert decode_from_namenode(message.data) == Answer(2, Done())
