@@ -225,10 +225,7 @@ class Service:
         try:
             while True:
                 try:
-                    if trail is None:
-                        outcome = await self.transact(change, context.by)
-                    else:
-                        outcome = await self._audited(change, context.by, trail)
+                    outcome = await self._commit(change, context.by, trail)
                     break
                 except _NotDurable:
                     assert sync is not None
@@ -266,49 +263,21 @@ class Service:
 
     def transact(self, run: Callable[[Txn], T], by: object = None) -> Awaitable[T]:
         """Run an internal change of the tree, recalling leases but skipping authorisation and retry detection."""
-        return (
-            self._engine.transact(Short(run), by)
-            if self._recalls is None
-            else self._transact_with_recalls(run, by, self._recalls)
-        )
+        return self._commit(run, by, None)
 
-    async def _audited(self, run: Callable[[Txn], T], by: object, trail: _AuditTrail) -> T:
-        """Run `transact` and log the change, even if the client disconnects during the commit."""
+    async def _commit(self, run: Callable[[Txn], T], by: object, trail: _AuditTrail | None) -> T:
+        """Run a transaction, recalling conflicting leases and retrying until there are none.
 
-        def attempt(txn: Txn) -> T:
-            trail.begin()
-            result = run(txn)
-            if self._recalls is None:
-                trail.applied()
-            return result
-
-        recalls = self._recalls
-        try:
-            result = await (
-                self._engine.transact(Short(attempt), by)
-                if recalls is None
-                else self._transact_with_recalls(attempt, by, recalls, trail)
-            )
-        except asyncio.CancelledError:
-            self._after_commit(partial(trail.write, is_confirmed=False))
-            raise
-        except (NoSpace, InputOutput):  # the commit failed
-            raise
-        except DfsError:
-            trail.write(is_confirmed=False)
-            raise
-        trail.write(is_confirmed=True)
-        return result
-
-    async def _transact_with_recalls(
-        self, run: Callable[[Txn], T], by: object, recalls: Recalls, trail: _AuditTrail | None = None
-    ) -> T:
-        """Run a transaction, recalling conflicting leases and retrying until there are none."""
-        change = Change(by)
+        Its change is logged even if the client disconnects during the commit.
+        """
+        recalls, change = self._recalls, Change(by)
 
         def attempt(txn: Txn) -> T:
+            if trail is not None:
+                trail.begin()
             result = run(txn)
-            recalls.require_free(txn, change)
+            if recalls is not None:
+                recalls.require_free(txn, change)
             if trail is not None:
                 trail.applied()
             return result
@@ -319,15 +288,23 @@ class Service:
                     result = await self._engine.transact(Short(attempt), by)
                     break
                 except Held as held:
+                    assert recalls is not None
                     await recalls.recall(held, change)
         except asyncio.CancelledError:  # it may still be committed
-            self._after_commit(partial(recalls.over, change))
+            self._after_commit(partial(self._end, change, trail, is_confirmed=False))
             raise
-        except BaseException:
-            recalls.over(change)
+        except BaseException as error:
+            may_commit = isinstance(error, DfsError) and not isinstance(error, NoSpace | InputOutput)
+            self._end(change, trail if may_commit else None, is_confirmed=False)
             raise
-        recalls.over(change)
+        self._end(change, trail, is_confirmed=True)
         return result
+
+    def _end(self, change: Change, trail: _AuditTrail | None, *, is_confirmed: bool) -> None:
+        if self._recalls is not None:
+            self._recalls.over(change)
+        if trail is not None:
+            trail.write(is_confirmed=is_confirmed)
 
     def _after_commit(self, then: Callable[[], None]) -> None:
         """Call `then` once the transaction of a cancelled request has been committed or dropped."""
