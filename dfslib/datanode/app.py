@@ -41,7 +41,9 @@ def make_app(
     The application enters the `services` context manager at startup, and fails to start if that raises. It exits the
     context manager at shutdown.
     """
-    app = web.Application(middlewares=[error_middleware(audit_refusals(monotonic)), guard(names, origins), admitted])
+    app = web.Application(
+        middlewares=[error_middleware(audit_refusals(monotonic), guard=guard(names, origins)), admitted]
+    )
     app.on_response_prepare.append(origins.add_headers)
 
     async def lifespan(running: web.Application) -> AsyncIterator[None]:

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import resource
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final, cast
 
@@ -60,7 +60,7 @@ class Connections:
         self.most = most
         self._idle: OrderedDict[asyncio.Transport, None] = OrderedDict()
         """Connections with no running aiohttp handler, least recently active first."""
-        self.busy: set[asyncio.Transport] = set()
+        self._busy: set[asyncio.Transport] = set()
         self._others = 0
         """Other descriptors that count towards the limit."""
         self._logged_s = -_LOG_EVERY_S
@@ -70,33 +70,22 @@ class Connections:
         return cls(count - min(_RESERVE, count // 2))
 
     def __len__(self) -> int:
-        return len(self._idle) + len(self.busy) + self._others
+        return len(self._idle) + len(self._busy) + self._others
 
     def front(self, inner: asyncio.Protocol) -> asyncio.Protocol:
         """Wrap a connection's protocol so that the connection is tracked."""
         return _Counted(inner, self)
 
-    @property
-    def middleware(self) -> Callable[..., Awaitable[web.StreamResponse]]:
-        """The middleware that marks a connection busy during a request. It must be the application's first."""
-
-        @web.middleware
-        async def track_request(
-            request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
-        ) -> web.StreamResponse:
-            transport = request.transport
-            if transport is None or transport not in self._idle:
-                return await handler(request)
+    def mark_busy(self, transport: asyncio.Transport) -> None:
+        """Keep a connection open while a handler runs for it."""
+        if transport in self._idle:
             del self._idle[transport]
-            self.busy.add(transport)
-            try:
-                return await handler(request)
-            finally:
-                if transport in self.busy:
-                    self.busy.remove(transport)
-                    self._idle[transport] = None
+            self._busy.add(transport)
 
-        return track_request
+    def mark_idle(self, transport: asyncio.Transport) -> None:
+        if transport in self._busy:
+            self._busy.remove(transport)
+            self._idle[transport] = None
 
     def opened(self, transport: asyncio.Transport) -> None:
         if self._evict_idle(1):
@@ -141,7 +130,7 @@ class Connections:
 
     def closed(self, transport: asyncio.Transport) -> None:
         self._idle.pop(transport, None)
-        self.busy.discard(transport)
+        self._busy.discard(transport)
 
 
 CONNECTIONS: Final = web.AppKey("connections", Connections)

@@ -6,11 +6,12 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from aiohttp import StreamReader, web
 
 from dfslib.errors import InvalidArgument
+from dfslib.runtime.connections import Connections
 from dfslib.runtime.listeners import open_listeners
 from dfslib.runtime.logs import event
 from dfslib.runtime.tls import ServerTls
@@ -32,19 +33,21 @@ _REASON_MAX: Final = 200
 class HttpServer:
     """Serves one aiohttp application on any number of listening sockets.
 
-    `front` wraps the protocol of each connection. `headers` go into error responses that the application never sees.
-    `options` are passed to `web.RequestHandler`.
+    `connections` limits their connections, and `front` wraps the protocol of each. `headers` go into error responses
+    that the application never sees. `options` are passed to `web.RequestHandler`.
     """
 
     def __init__(
         self,
         app: web.Application,
-        front: Callable[[asyncio.Protocol], asyncio.Protocol],
+        connections: Connections,
+        front: Callable[[asyncio.Protocol], asyncio.Protocol] | None = None,
         headers: Mapping[str, str] | None = None,
         stop_timeout_s: float = 60.0,
         **options: Any,
     ) -> None:
         self._runner = web.AppRunner(app, handler_cancellation=True)
+        self._connections = connections
         self._front, self._headers, self._options = front, headers or {}, options
         self._stop_timeout_s = stop_timeout_s
         self._deadline_s = math.inf
@@ -60,9 +63,11 @@ class HttpServer:
         assert server is not None
         make_request = server.request_factory
 
-        def make_tracked_request(*arguments: Any) -> web.BaseRequest:
-            request = make_request(*arguments)
-            cast(_Connection, request.protocol).begin(request)
+        def make_tracked_request(
+            message: Any, body: StreamReader, connection: Any, writer: Any, task: asyncio.Task[None]
+        ) -> web.BaseRequest:
+            request = make_request(message, body, connection, writer, task)
+            connection.begin(body, task)
             return request
 
         server.request_factory = make_tracked_request
@@ -89,7 +94,8 @@ class HttpServer:
             return self.next.protocol()
         server = self._runner.server
         assert server is not None
-        return self._front(_Connection(server, self._headers, lambda: self._deadline_s, **self._options))
+        inner = _Connection(server, self._connections, self._headers, lambda: self._deadline_s, **self._options)
+        return self._connections.front(inner if self._front is None else self._front(inner))
 
     def hurry(self, within_s: float) -> None:
         """Shorten the time for which `cleanup` waits for running requests."""
@@ -120,12 +126,18 @@ class _Connection(web.RequestHandler):
     twice the timeout for a handler that reads no body. So both calls are delayed until the current request is answered.
     """
 
-    __slots__ = ("_answered", "_body", "_deadline_s", "_headers", "_is_closing", "_task")
+    __slots__ = ("_answered", "_body", "_connections", "_deadline_s", "_headers", "_is_closing", "_task")
 
     def __init__(
-        self, server: web.Server, headers: Mapping[str, str], deadline_s: Callable[[], float], **options: Any
+        self,
+        server: web.Server,
+        connections: Connections,
+        headers: Mapping[str, str],
+        deadline_s: Callable[[], float],
+        **options: Any,
     ) -> None:
         super().__init__(server, loop=asyncio.get_running_loop(), **options)
+        self._connections = connections
         self._headers = headers
         self._deadline_s = deadline_s
         self._is_closing = False
@@ -135,13 +147,18 @@ class _Connection(web.RequestHandler):
         """The connection's task, while it answers a request."""
         self._answered: asyncio.Future[None] | None = None
 
-    def begin(self, request: web.BaseRequest) -> None:
-        self._body, self._task = request.content, request.task
-        if self._is_closing and not request.content.is_eof():  # it arrived together with `close`: its body never will
+    def begin(self, body: StreamReader, task: asyncio.Task[None]) -> None:
+        """Note that a request's handler is about to run."""
+        self._body, self._task = body, task
+        if self.transport is not None:
+            self._connections.mark_busy(self.transport)
+        if self._is_closing and not body.is_eof():  # it arrived together with `close`: its body never will
             self.force_close()
 
     async def finish_response(self, *arguments: Any, **options: Any) -> tuple[web.StreamResponse, bool]:
         self._body = None
+        if self.transport is not None:  # already now, or clients that never read could use up all connections
+            self._connections.mark_idle(self.transport)
         if self._is_closing:
             super().close()
         try:

@@ -219,11 +219,11 @@ async def serve_in_loop(
         app.on_response_prepare.append(add_server_header)
         if tls is not None and tls.files.mutual and hasattr(node, "role"):
             app.middlewares.insert(0, require_server_certificate(node.role))
-        app.middlewares.insert(0, connections.middleware)
         app[CONNECTIONS] = connections
         return HttpServer(
             app,
-            lambda inner: connections.front(own(inner) if own else inner),
+            connections,
+            own,
             headers,
             stop_timeout_s,
             **({} if own else {"keepalive_timeout": _IDLE_TIMEOUT_S}),

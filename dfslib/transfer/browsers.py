@@ -16,11 +16,10 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from aiohttp import web
-from aiohttp.typedefs import Middleware
 
 from dfslib.errors import AccessDenied
 from dfslib.transfer.cors import Origins
-from dfslib.transfer.http_errors import Handler
+from dfslib.transfer.http_errors import Guard
 from dfslib.wire import routes
 
 _PRIVATE: Final = ("localhost", "local", "internal", "home.arpa")
@@ -60,11 +59,10 @@ def hostname(host: str) -> str:
         return "."  # matches no allowed name
 
 
-def guard(names: HostNames, origins: Origins) -> Middleware:
-    """Return middleware that raises AccessDenied for unknown host names and for changes from disallowed origins."""
+def guard(names: HostNames, origins: Origins) -> Guard:
+    """Return a guard that raises AccessDenied for unknown host names and for changes from disallowed origins."""
 
-    @web.middleware
-    async def guarded(request: web.Request, handler: Handler) -> web.StreamResponse:
+    def guarded(request: web.Request) -> web.Response | None:
         headers = request.headers
         host = headers.get("Host", "")
         if not names.has(host) and (is_browser(headers) or is_on_loopback(request.transport)):
@@ -77,7 +75,7 @@ def guard(names: HostNames, origins: Origins) -> Middleware:
         changes = request.method not in routes.SAFE_METHODS or request.path == routes.SESSION
         if changes and is_foreign(headers) and not origins.allow(request):
             raise AccessDenied("a page of another site may not make this request: its origin is not allowed")
-        return await handler(request)
+        return None
 
     return guarded
 

@@ -27,6 +27,8 @@ _DISCARDED_MAX: Final = 64 << 10
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 Listener = Callable[[web.Request, web.StreamResponse], None]
+Guard = Callable[[web.Request], web.Response | None]
+"""Looks at a request before its handler. It may refuse it with an exception, or answer it."""
 
 
 def error_response(error: DfsError, headers: dict[str, str] | None = None, status: int = 0) -> web.Response:
@@ -48,8 +50,8 @@ def in_doubt(text: str) -> web.Response:
     return web.Response(status=502, text=f"{text}\n")
 
 
-def error_middleware(*listeners: Listener) -> Middleware:
-    """Return middleware that turns exceptions into JSON errors and calls `listeners` with every response.
+def error_middleware(*listeners: Listener, guard: Guard = lambda _: None) -> Middleware:
+    """Return middleware that runs `guard`, turns exceptions into JSON errors and shows every response to `listeners`.
 
     An unexpected exception is logged with its traceback and reported as EIO. If a long request body is still unread,
     the response closes the connection, so that the client stops sending.
@@ -58,7 +60,7 @@ def error_middleware(*listeners: Listener) -> Middleware:
     @web.middleware
     async def answered(request: web.Request, handler: Handler) -> web.StreamResponse:
         try:
-            response = await handler(request)
+            response = await handler(request) if (early := guard(request)) is None else early
         except Exception as error:
             if isinstance(error, web.HTTPException) and error.status < 400:
                 raise

@@ -29,9 +29,8 @@ def add_routes(app: web.Application, routes: Iterable[web.RouteDef]) -> None:
     app.router.add_route(_ANY, r"/{path:[\s\S]*}", _not_found, expect_handler=decide_later)
 
 
-def declared_path(request: web.Request) -> str | None:
-    """Return the request's route pattern as declared in wire/api.py, or None for an unknown path or method."""
-    route = request.match_info.route
+def declared_path(route: web.AbstractRoute) -> str | None:
+    """Return a route's pattern as declared in wire/api.py, or None for an unknown path or method."""
     return None if route.method == _ANY or route.resource is None else route.resource.canonical
 
 

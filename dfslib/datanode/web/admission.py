@@ -28,7 +28,7 @@ _IN_URL: Final = re.compile(rf"(?:^|&){routes.PASS}=([^&]*)")
 async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Reject a request with AccessDenied unless it has the signature or token that its route requires."""
     trust = request.app[SERVICES].trust
-    path = declared_path(request)
+    path = declared_path(request.match_info.route)
     if path is None:
         return await handler(request)
     who = may(request.method, path)

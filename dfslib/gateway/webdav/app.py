@@ -61,7 +61,7 @@ class WebDavApp:
 
     async def handle(self, http: web.Request) -> web.StreamResponse:
         try:
-            response = await self._guard(http, self._answer)
+            response = await self._answer(http) if (preflight := self._guard(http)) is None else preflight
         except Exception as error:  # noqa: BLE001 - `_failure` logs it
             response = _failure(http, error)
         close_if_body_is_unread(http, response)

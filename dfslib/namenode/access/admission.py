@@ -6,7 +6,8 @@ import asyncio
 import binascii
 from base64 import b64decode
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
+from functools import lru_cache
+from typing import Final, NamedTuple
 
 from aiohttp import web
 from aiohttp.typedefs import Middleware
@@ -14,7 +15,7 @@ from aiohttp.typedefs import Middleware
 from dfslib.errors import AccessDenied, DfsError, NoToken, Unavailable
 from dfslib.model import Rights
 from dfslib.namenode.access.clients import Clients, require_writing
-from dfslib.namenode.access.cookies import token_in_cookie
+from dfslib.namenode.access.cookies import redirect_to_cookie, token_in_cookie
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
@@ -24,14 +25,36 @@ from dfslib.runtime.audit import ANONYMOUS, log_request
 from dfslib.runtime.rates import rate_limit_key
 from dfslib.security.setup_codes import read_setup_code
 from dfslib.security.tokens import is_token, read_token
-from dfslib.transfer.http_errors import Handler
+from dfslib.transfer.http_errors import Handler, in_doubt
 from dfslib.transfer.routing import declared_path
+from dfslib.tree.transactions.engine import Undecided
 from dfslib.wire import routes
 from dfslib.wire.api import Who, namenode_callers
 
 _WHO: Final = web.RequestKey("who", Principal)
 _ADMINISTRATIVE: Final = (Who.ADMIN, Who.TOKEN_ADMIN)
 _READING: Final = frozenset({"GET", "HEAD"})
+
+
+class Route(NamedTuple):
+    """A route's path pattern, who may use it, and whether it changes something."""
+
+    path: str
+    callers: Who
+    is_change: bool
+
+
+def route_at(method: str, path: str) -> Route:
+    is_change = method not in _READING and path not in (routes.BATCH, routes.BROWSER_ALIASES[routes.BATCH])
+    return Route(path, namenode_callers(method, path), is_change)
+
+
+@lru_cache(maxsize=512)
+def _client_route(route: web.AbstractRoute) -> Route | None:
+    """Return the route, or None if it is unknown, open to all, or authenticates the servers that use it itself."""
+    path = declared_path(route)
+    found = None if path is None else route_at(route.method, path)
+    return None if found is None or found.callers in (Who.OPEN, Who.NODE, Who.PASS) else found
 
 
 class Authenticator:
@@ -46,15 +69,15 @@ class Authenticator:
         self._cluster = cluster
         self._setup = setup
 
-    def admit(self, request: web.Request, what: Who, path: str) -> None:
+    def admit(self, request: web.Request, route: Route) -> None:
         """Identify the sender for `principal_of`, and check that it may use the route.
 
         Raises NoToken, AccessDenied, LimitReached, and Unavailable while tokens cannot be checked.
         """
-        clients, cluster = self.clients, self._cluster
+        clients, cluster, what = self.clients, self._cluster, route.callers
         if what is Who.LINK:  # other credentials are ignored
             request[_WHO] = who = clients.of_link(request.match_info["link"])
-            if _is_change(request, path) and not who.may_write:
+            if route.is_change and not who.may_write:
                 raise AccessDenied("this link is read-only")
             return
         if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
@@ -78,7 +101,7 @@ class Authenticator:
             raise AccessDenied("this needs an admin token")
         if what is Who.WHOLE and who.is_bound:
             raise AccessDenied("this needs a token for the whole tree, not for one directory or user")
-        if _is_change(request, path) and path != routes.SHARES:  # a reader may share what it can read
+        if route.is_change and route.path != routes.SHARES:  # a reader may share what it can read
             require_writing(who)
 
     def require_open(self, request: web.Request) -> None:
@@ -144,25 +167,29 @@ def admission(
 
     @web.middleware
     async def admitted(request: web.Request, handler: Handler) -> web.StreamResponse:
-        path = declared_path(request)
-        who = Who.OPEN if path is None else namenode_callers(request.method, path)
+        route = _client_route(request.match_info.route)
+        is_audited = route is not None and route.callers in _ADMINISTRATIVE
         try:
-            if path is not None and who not in (Who.OPEN, Who.NODE, Who.PASS):
+            if route is not None:
                 try:
-                    authenticator.admit(request, who, path)
+                    authenticator.admit(request, route)
                 finally:  # rejected requests count towards the limit too
                     if (wait_s := limits.ask(payer_of(request))) > 0:
                         await asyncio.sleep(wait_s)
-                if cluster.state is State.OPEN and (_is_change(request, path) or path == routes.SESSION):
+                if cluster.state is State.OPEN and (route.is_change or route.path == routes.SESSION):
                     await before_change()
             response = await handler(request)
-        except (NoToken, AccessDenied):  # logged with all other refusals (transfer/refusals.py)
+        except (NoToken, AccessDenied) as error:  # logged with all other refusals (transfer/refusals.py)
+            if isinstance(error, NoToken) and (redirect := redirect_to_cookie(request)) is not None:
+                return redirect
             raise
         except BaseException as error:  # the command may have been partly carried out
-            if who in _ADMINISTRATIVE:
+            if is_audited:
                 log_request("administration", request, name_of(request), failed=str(error) or "the client disconnected")
+            if isinstance(error, Undecided) and request.method not in routes.SAFE_METHODS:
+                return in_doubt(str(error))  # a 503 would promise that nothing has changed
             raise
-        if who in _ADMINISTRATIVE:
+        if is_audited:
             log_request("administration", request, name_of(request), status=response.status)
         return response
 
@@ -217,10 +244,6 @@ def _is_admin(who: Principal) -> bool:
     proved nothing.
     """
     return who.is_trusted or (bool(who.token) and who.rights is Rights.ADMIN)
-
-
-def _is_change(request: web.Request, path: str) -> bool:
-    return request.method not in _READING and path not in (routes.BATCH, routes.BROWSER_ALIASES[routes.BATCH])
 
 
 def shown_token(request: web.Request) -> str:

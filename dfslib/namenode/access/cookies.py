@@ -12,9 +12,8 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, NoToken
+from dfslib.errors import InvalidArgument
 from dfslib.transfer.browsers import is_browser, is_https
-from dfslib.transfer.http_errors import Handler
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.params import Params
@@ -75,19 +74,15 @@ async def log_out(request: web.Request) -> web.Response:
     return answer_with_cookies(request, "")
 
 
-@web.middleware
-async def redirect_to_cookie(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Middleware: redirect a browser that was refused for lack of a token to the route's alias below `/login`.
+def redirect_to_cookie(request: web.Request) -> web.Response | None:
+    """Redirect a browser that was refused for lack of a token to the route's alias below `/login`, if there is one.
 
     The browser sends its login cookie to the alias, but not to the route itself.
     """
-    try:
-        return await handler(request)
-    except NoToken:
-        alias = routes.BROWSER_ALIASES.get(request.path)
-        if alias is None or not is_browser(request.headers):
-            raise
-        return web.Response(status=307, headers={"Location": f".{alias}"})
+    alias = routes.BROWSER_ALIASES.get(request.path)
+    if alias is None or not is_browser(request.headers):
+        return None
+    return web.Response(status=307, headers={"Location": f".{alias}"})
 
 
 def _name_for_browsers(request: web.Request) -> str:

@@ -10,7 +10,6 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 from prometheus_client import CONTENT_TYPE_LATEST
 
-from dfslib.namenode.access.cookies import redirect_to_cookie
 from dfslib.namenode.api.http.metrics import Metrics
 from dfslib.namenode.api.http.shares.serving import keep_links_private
 from dfslib.namenode.cluster.identity import Cluster, State
@@ -18,9 +17,8 @@ from dfslib.transfer.answers import answer_json
 from dfslib.transfer.browsers import HostNames, guard
 from dfslib.transfer.cors import Origins
 from dfslib.transfer.error_pages import is_navigation
-from dfslib.transfer.http_errors import Handler, Listener, error_middleware, in_doubt
+from dfslib.transfer.http_errors import Listener, error_middleware
 from dfslib.transfer.routing import add_routes
-from dfslib.tree.transactions.engine import Undecided
 from dfslib.wire import messages, routes
 from dfslib.wire.events import CONTENT_TYPE
 
@@ -65,16 +63,20 @@ def make_app(
     raises the error that a write would get now.
     """
 
-    @web.middleware
-    async def gated(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if cluster.state is not State.OPEN and not _is_always_served(request):
+    guard_browsers = guard(names, origins)
+
+    def guard_all(request: web.Request) -> web.Response | None:
+        answer = guard_browsers(request)
+        if answer is None and cluster.state is not State.OPEN and not _is_always_served(request):
             require_open(request)
-        try:
-            return await handler(request)
-        except Undecided as error:  # a 503 would promise that nothing has changed
-            if request.method in routes.SAFE_METHODS:
-                raise
-            return in_doubt(str(error))
+        return answer
+
+    async def add_headers(request: web.Request, response: web.StreamResponse) -> None:
+        if "Origin" in request.headers:
+            await origins.add_headers(request, response)
+        if is_navigation(request):  # after a logout, the Back button would otherwise show a cached listing or file
+            response.headers["Cache-Control"] = "no-store"
+        keep_links_private(request, response)
 
     def count(request: web.Request, response: web.StreamResponse) -> None:
         metrics.count(request.method, response.status)
@@ -88,24 +90,14 @@ def make_app(
     async def scrape(_: web.Request) -> web.Response:
         return web.Response(body=metrics.text(), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
-    app = web.Application(
-        middlewares=[error_middleware(refusals, count), guard(names, origins), redirect_to_cookie, gated, admission]
-    )
-    app.on_response_prepare.append(origins.add_headers)
-    app.on_response_prepare.append(_keep_out_of_history)
-    app.on_response_prepare.append(keep_links_private)
+    app = web.Application(middlewares=[error_middleware(refusals, count, guard=guard_all), admission])
+    app.on_response_prepare.append(add_headers)
     served = [*chain(*route_tables), web.get(routes.HEALTHZ, healthz), web.get(routes.METRICS, scrape)]
     aliases = routes.BROWSER_ALIASES
     served += [web.route(one.method, aliases[one.path], one.handler) for one in served if one.path in aliases]
     add_routes(app, served)
     app.cleanup_ctx.append(lifespan)
     return app
-
-
-async def _keep_out_of_history(request: web.Request, response: web.StreamResponse) -> None:
-    """Disable caching of pages. After a logout, the Back button would otherwise show a cached listing or file."""
-    if is_navigation(request):
-        response.headers["Cache-Control"] = "no-store"
 
 
 def _is_always_served(request: web.Request) -> bool:

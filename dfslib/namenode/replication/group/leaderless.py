@@ -10,7 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InvalidArgument
-from dfslib.namenode.access.admission import Authenticator, name_of
+from dfslib.namenode.access.admission import Authenticator, name_of, route_at
 from dfslib.namenode.access.app import LEADERLESS, answer_login
 from dfslib.namenode.cluster.health.facts import Facts
 from dfslib.namenode.cluster.health.rules import assess
@@ -27,7 +27,7 @@ from dfslib.tree.transactions.hash_chain import lineage_of
 from dfslib.tree.transactions.memtable import Overlay
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
-from dfslib.wire.api import allowed, namenode_callers
+from dfslib.wire.api import allowed
 from dfslib.wire.attributes import format_replication
 from dfslib.wire.group import GroupBody
 from dfslib.wire.params import Params
@@ -108,7 +108,7 @@ class Leaderless:
 
     def admit(self, request: web.Request) -> None:
         """Check the sender's rights. Raises as `Authenticator.admit`."""
-        self._authenticator.admit(request, namenode_callers(request.method, request.path), request.path)
+        self._authenticator.admit(request, route_at(request.method, request.path))
 
     async def answer(self, request: web.Request) -> web.Response:
         """Serve a status, login or `open --force` request without a leader. Raises DfsError."""

@@ -14,7 +14,6 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final, Protocol
 
@@ -165,9 +164,8 @@ class GroupMember:
         self._leads = asyncio.Event()
         self._root: Root | None = None
         names = HostNames(settings["DFS_ALLOWED_HOSTS"] or ())
-        self._middlewares = (
-            error_middleware(audit_refusals(ports.clock.monotonic_s, name_of)),
-            guard(names, Origins(())),
+        self._guarded = error_middleware(
+            audit_refusals(ports.clock.monotonic_s, name_of), guard=guard(names, Origins(()))
         )
         """The middleware of the requests that this class answers itself."""
         self._handover = Handover(settings["DFS_STOP_TIMEOUT"])
@@ -359,11 +357,6 @@ class GroupMember:
         return answer_waiting(
             self._settings, uptime_s, f"the group has not formed yet: {self._group.awaited}", GroupBody()
         )
-
-    async def _guarded(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        for middleware in reversed(self._middlewares):
-            handler = partial(middleware, handler=handler)
-        return await handler(request)
 
     async def _close_follower_connection(self, _: web.Request, response: web.StreamResponse) -> None:
         """Close the follower's connections once this member leads, so that clients reconnect to the leader's app."""

@@ -131,8 +131,8 @@ class LinkRoutes:
         return share, target.path, Params(query, allowed(method, _ROUTE))
 
 
-async def keep_links_private(request: web.Request, response: web.StreamResponse) -> None:
-    """Keep a link out of referrers, caches and search engines. This is an `on_response_prepare` handler."""
+def keep_links_private(request: web.Request, response: web.StreamResponse) -> None:
+    """Keep a link out of referrers, caches and search engines."""
     if request.path.startswith(f"{routes.SHARED}/"):
         response.headers.update(_PRIVATE)
 
