@@ -21,7 +21,7 @@ from dfslib.namenode.store.follower import FollowerStore
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_file import verify_at_rest
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
-from dfslib.namenode.store.read_cache import ReadCache
+from dfslib.namenode.store.read_cache import CachedTxn
 from dfslib.runtime.system import DISK, EXECUTOR, SYSTEM
 from dfslib.tree.records import ClusterRecord, decode_cluster, put_cluster
 from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, KEY_MAX, DamagedMetadata, ReadTxn, Txn, Writes
@@ -96,7 +96,7 @@ def test_a_bit_of_a_key_or_a_value_changes(tmp_path: Path, has_checksums: bool, 
         for place in places:
             for bit in (0, 1, 2, 7):
                 with flipped(tmp_path, place, bit), env.begin() as txn:
-                    found |= outcomes(LmdbTxn(txn)) | outcomes(ReadCache().over(txn))
+                    found |= outcomes(LmdbTxn(txn)) | outcomes(CachedTxn(txn))
     assert found == {"right", worst}
 
 

@@ -382,8 +382,8 @@ def test_a_reader_that_has_taken_the_memtable_before_lmdb_got_it_sees_one_commit
     engine = LmdbEngine(tmp_path, SYSTEM)
     for value in (b"1", b"2"):
         write(engine, {b"a": value, b"b": value})
-    memtable = engine._applier.memtable
-    assert memtable.writes
+    memtable = engine._applier.views.memtable
+    assert memtable.writes()
     write(engine, {b"a": b"3", b"c": bytes(16 * PAGE)})
     with engine._applier._env.begin() as txn:
         seen = memtable.over(LmdbTxn(txn))

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from dfslib.namenode.store.environment import DATA
 from dfslib.namenode.store.lmdb_engine import LmdbEngine
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
-from dfslib.namenode.store.read_cache import ReadCache
+from dfslib.namenode.store.read_cache import CachedTxn
 from dfslib.runtime.system import SYSTEM
 from dfslib.tree.transactions.engine import CHECKSUMS, Txn
 from tests.fixtures.logs import UNBUFFERED
@@ -42,22 +42,22 @@ def store_of(folder: Path, keys: set[bytes]) -> Any:
 @given(st.sets(KEYS), st.lists(st.tuples(KEYS, KEYS), min_size=10))
 def test_it_answers_as_the_store_does(keys: set[bytes], questions: list[tuple[bytes, bytes]]) -> None:
     with TemporaryDirectory() as folder, store_of(Path(folder), keys) as env, env.begin() as txn:
-        store, cache = LmdbTxn(txn), ReadCache()
+        store, cache = LmdbTxn(txn), CachedTxn(txn)
         for start, end in questions:
-            assert list(cache.over(txn).scan(start, end)) == list(store.scan(start, end))
-            assert cache.over(txn).get(start) == (start if start in keys else None)
+            assert list(cache.scan(start, end)) == list(store.scan(start, end))
+            assert cache.get(start) == (start if start in keys else None)
 
 
 def test_one_search_answers_for_all_keys_of_its_gap(tmp_path: Path) -> None:
     with store_of(tmp_path, {b"ia1", b"ia5", b"ib1"}) as env, env.begin() as txn:
-        cache = ReadCache()
-        assert cache.over(txn).get(b"ia2") is None
-        assert cache.over(txn).get(b"ib2") is None
-        later = cache.over(txn)
-        assert (later.get(b"ia4"), later.get(b"ib9"), list(later.scan(b"ia3", b"ia5"))) == (None, None, [])
-        assert not later.has_read_file
-        assert list(later.scan(b"ia3", b"ia6")) == [(b"ia5", b"ia5")]
-        assert (later.get(b"ia1"), later.get(b"ia5")) == (b"ia1", b"ia5")
+        cache = CachedTxn(txn)
+        assert cache.get(b"ia2") is None
+        assert cache.get(b"ib2") is None
+        cache.has_read_file = False
+        assert (cache.get(b"ia4"), cache.get(b"ib9"), list(cache.scan(b"ia3", b"ia5"))) == (None, None, [])
+        assert not cache.has_read_file
+        assert list(cache.scan(b"ia3", b"ia6")) == [(b"ia5", b"ia5")]
+        assert (cache.get(b"ia1"), cache.get(b"ia5")) == (b"ia1", b"ia5")
 
 
 def test_a_gap_ends_with_its_commit(tmp_path: Path) -> None:

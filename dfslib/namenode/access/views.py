@@ -92,6 +92,7 @@ class WriteView(ReadView):
     def __init__(self, txn: Txn, user: User, *, by_number: bool) -> None:
         super().__init__(txn, user, by_number=by_number)
         self._txn = txn
+        self.snapshot_prefixes = txn.snapshot_prefixes
         self._parent: InodeId | None = None
         """The directory of the latest lookup, which is the parent of the next inode created."""
         self._made: set[InodeId] = set()

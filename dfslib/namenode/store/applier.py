@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 import lmdb
+import msgspec
 
 from dfslib.errors import InputOutput, NoSpace
 from dfslib.namenode.replication.log.local import LogContents
@@ -20,11 +21,11 @@ from dfslib.namenode.store.environment import Syncs, open_durably
 from dfslib.namenode.store.failures import FULL_BYTES, free_bytes
 from dfslib.namenode.store.lmdb_txn import OTHER_STORE, LmdbTxn
 from dfslib.namenode.store.map_size import due_growth, grow
-from dfslib.namenode.store.read_cache import ReadCache
 from dfslib.namenode.store.reader import Reader
 from dfslib.namenode.store.replay import replay
 from dfslib.namenode.store.store_file import StoreFile
 from dfslib.namenode.store.undo import UndoLog, past_commit
+from dfslib.namenode.store.views import Views
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
 from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, DamagedMetadata, ReadTxn, Summed, Writes
@@ -37,7 +38,7 @@ DISK_ERRORS: Final = (lmdb.Error, NoSpace, OSError)
 """What a flush raises if the disk is full or fails."""
 
 _MEMTABLE_KEYS: Final = 2000
-"""Commits wait about 10 ms while LMDB takes this many, and each commit copies the memtable."""
+"""Commits wait about 10 ms while LMDB takes this many."""
 _MEMTABLE_BYTES: Final = 4 << 20
 _PAGES_BYTES: Final = 4 * 4096
 """The pages on the path to a key, in a tree of a few million keys."""
@@ -47,27 +48,24 @@ _READERS_S: Final = 1.0
 """How long a flush waits for readers to finish if the map must grow."""
 
 
-class Prepared(NamedTuple):
-    """A commit ready to be logged and applied.
+class Prepared(msgspec.Struct, frozen=True):
+    """A commit ready to be logged and applied. `memtable` is the store's memtable with this commit added.
 
-    `writes` includes its history records. `memtable` is the store's memtable with this commit added.
+    It `is_ordinary` unless it changes how the store is read: the first commit after a start, and one that changes the
+    cluster record or the checksums. It `can_stay_in_memory` if it is ordinary and the memtable has room for it.
     """
 
     step: Step
-    writes: Writes
     memtable: Memtable
+    is_ordinary: bool
+    can_stay_in_memory: bool
 
-    @property
-    def is_ordinary(self) -> bool:
-        """Whether the commit may be buffered, because it does not change how the store is read.
 
-        False for the first commit after a start, and for one that changes the cluster record or the checksums.
-        """
-        return self.writes.keys().isdisjoint(_FLUSHED_AT_ONCE)
-
-    @property
-    def can_stay_in_memory(self) -> bool:
-        return len(self.memtable.keys) <= _MEMTABLE_KEYS and self.memtable.size <= _MEMTABLE_BYTES and self.is_ordinary
+def _prepared(draft: Draft, step: Step) -> Prepared:
+    memtable = draft.finish(step.records)
+    is_ordinary = memtable.newest.keys().isdisjoint(_FLUSHED_AT_ONCE)
+    fits = memtable.key_count <= _MEMTABLE_KEYS and memtable.size <= _MEMTABLE_BYTES
+    return Prepared(step, memtable, is_ordinary, is_ordinary and fits)
 
 
 class Applier:
@@ -92,109 +90,104 @@ class Applier:
         """
         self._syncs = syncs
         self._disk = disk
-        self._cache = ReadCache()
-        self._lock = executor.reentrant_lock()
-        self._reads_ended = executor.condition(self._lock)
-        self._readers = 0
-        self._awaits_readers = False
         self.undo: Final = UndoLog(folder, executor)
         self._env = open_durably(folder, disk, syncs)
         try:
             with Reader(self._env) as txn:
                 store = LmdbTxn(txn)
-                self.memtable = replay(store, read_log())
-                self.recorder: Final = Recorder.load(self.memtable.over(store), run, wall_ns)
+                memtable = replay(store, read_log())
+                self.recorder: Final = Recorder.load(memtable.over(store), run, wall_ns)
                 self.durable = store.number - (syncs is not Syncs.ALL)
                 """The last commit that LMDB has even after a power cut."""
             self.file: Final = StoreFile(folder)
         except BaseException:
             self._env.close()
             raise
+        self.views: Final = Views(self._env, executor, self.file.require_untouched)
+        self.views.memtable = memtable
 
     # ------------------------------------------------------------------------------------------------- in any thread
 
-    def read(
-        self, fn: Callable[[ReadTxn], T], undo: int | None = None, before: Callable[[ReadTxn], None] | None = None
-    ) -> T:
+    def read(self, fn: Callable[[ReadTxn], T], before: Callable[[int], None] | None = None) -> T:
         """Call `fn` on a snapshot of the last applied commit, and return its result.
 
-        A long read passes the descriptor of an undo log as `undo`. Otherwise `before` is called on the snapshot first.
+        `before` is called first, with that commit's number. Raises Unavailable after `close`.
         """
-        with self._lock:  # not the condition, which takes ten times as long
-            self._readers += 1
+        view = self.views.take()
         try:
-            self.file.require_untouched()
-            memtable = self.memtable
-            if undo is None:
-                with Reader(self._env) as txn:
-                    cached = self._cache.over(txn)
-                    snapshot = memtable.over(cached)
-                    if before is not None:
-                        before(snapshot)
-                    result = fn(snapshot)
-            else:
-                with past_commit(self._env, undo) as commit:
-                    result = fn(memtable.over(commit))
-            if undo is not None or cached.has_read_file:
+            if before is not None:
+                before(view.number)
+            result = fn(view)
+            if view.store.has_read_file:
                 self.file.require_untouched()  # another program may have written during the read
             return result
         finally:
-            with self._lock:
-                self._readers -= 1
-                if self._awaits_readers:
-                    self._reads_ended.notify_all()
+            self.views.give_back(view)
 
-    def clear_cache(self) -> None:
-        self._cache.clear()
-
-    def forget_dead_readers(self) -> None:
-        """Release the snapshots of processes that died while reading, so that their pages can be reused."""
-        with self._lock:
-            self._env.reader_check()
+    def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
+        """Like `read`, but with an undo log instead of one LMDB snapshot (undo.py)."""
+        with self.views.reading(), self.undo.kept() as undo:
+            self.file.require_untouched()
+            memtable = self.views.memtable
+            with past_commit(self._env, undo) as commit:
+                result = fn(memtable.over(commit))
+            self.file.require_untouched()
+            return result
 
     # ----------------------------------------------------------------------------------- in the thread that applies
 
-    @contextlib.contextmanager
-    def draft(self) -> Iterator[Draft]:
-        """Begin the next commit."""
-        with Reader(self._env) as txn:
-            store = self._cache.over(txn)
-            if not self.recorder.has_head(self.memtable.over(store.store)):
+    def draft(self, fill: Callable[[Draft], object]) -> Draft:
+        """Begin the next commit, and have `fill` run its transactions."""
+        view = self.views.take()
+        try:
+            if not self.recorder.has_head(view):
                 raise DamagedMetadata(OTHER_STORE)
-            yield Draft(store, self.memtable, self.recorder.history.head.number + 1)
+            draft = Draft(view, self.views.memtable, self.recorder.history.head.number + 1)
+            fill(draft)
+            return draft
+        finally:
+            self.views.give_back(view)
+
+    def require_head(self) -> None:
+        """Raise DamagedMetadata unless the file, read again, still ends with the last commit written."""
+        self.views.retire()
+        self.draft(lambda _: None)
 
     def prepare(self, draft: Draft) -> Prepared:
         """Add the history records to a locally made commit, so that it is ready to be logged and applied."""
-        step = self.recorder.step(draft.number, draft.written, draft.before)
-        return Prepared(step, draft.written | step.records, draft.finish(step.records))
+        return _prepared(draft, self.recorder.step(draft.number, draft.writes, draft.before))
 
     def prepare_logged(self, number: int, writes: Writes) -> Prepared:
         """Prepare a commit that was made elsewhere. Raises InputOutput unless it follows the last one here."""
-        with self.draft() as draft:
+
+        def fill(draft: Draft) -> None:
             if number != draft.number:
                 raise InputOutput(f"commit {number} arrived, but commit {draft.number} is missing")
             draft.run(lambda txn: txn.write_all({k: v for k, v in writes.items() if k not in OWN_KEYS}), None)
-        step = self.recorder.repeat(number, writes, draft.before)
-        return Prepared(step, draft.written | step.records, draft.finish(step.records))
+
+        draft = self.draft(fill)
+        return _prepared(draft, self.recorder.repeat(number, writes, draft.before))
 
     def apply(self, commit: Prepared) -> None:
         """Make a durable commit visible to readers, by installing its memtable."""
-        self.memtable = commit.memtable
+        self.views.memtable = commit.memtable
         self.recorder.adopted(commit.step)
 
     def flush(self, commit: Prepared | None = None) -> None:
         """Write the memtable to LMDB. If `commit` is given, also write and apply it in the same transaction."""
-        memtable = self.memtable if commit is None else commit.memtable
-        if not memtable.writes:
+        memtable = self.views.memtable if commit is None else commit.memtable
+        if not memtable.key_count:
             return
         head = (self.recorder.history if commit is None else commit.step.history).head
         self._grow_map(memtable.size)
+        writes = memtable.writes()
         with self.file.writing(), self._env.begin(write=True) as txn:
             store = LmdbTxn(txn)
-            self.undo.note(memtable, head.chain, store)
-            store.write_commits(memtable)
+            self.undo.note(memtable.first, writes, head.chain, store)
+            store.write_commits(memtable, writes)
             store.finish()
-        self.memtable = EMPTY
+        self.views.retire()
+        self.views.memtable = EMPTY
         self.durable = memtable.last if self._syncs is Syncs.ALL else memtable.first - 1
         if commit is not None:
             self.recorder.adopted(commit.step)
@@ -203,11 +196,10 @@ class Applier:
         """Commit sorted new keys straight to LMDB, without hashing them. Return None if that is not possible now."""
         number = self.recorder.history.head.number + 1
         step = self.recorder.step_by_sum(number, summed.digest)
-        if self.undo.is_kept or self.memtable.writes or RUNS in step.records:
+        if self.undo.is_kept or self.views.memtable.key_count or RUNS in step.records:
             return None
         self._grow_map(0)
-        with self.draft():  # checks that the store is still ours
-            pass
+        self.require_head()
         with self.file.writing(), self._env.begin(write=True) as txn:
             store, is_loaded = LmdbTxn(txn), False
             base = store.get(LINEAGE)
@@ -216,7 +208,8 @@ class Applier:
             if not is_loaded:
                 txn.abort()
                 return None
-            store.write_commits(Memtable(base, number, number, step.records, list(step.records), 0))
+            store.write_commits(Memtable(base, number, number, len(step.records), 0, step.records), step.records)
+        self.views.retire()
         self.durable = number
         self.recorder.adopted(step)
         return step
@@ -232,24 +225,16 @@ class Applier:
     def has_space(self, commit: Prepared, *, rewrites_all: bool) -> bool:
         """Return whether the disk surely has space to flush a commit. LMDB copies each page on the path to a key."""
         file_bytes = os.fstat(self.file.fd).st_size
-        pages = min(len(commit.memtable.keys) * _PAGES_BYTES, file_bytes)
+        pages = min(commit.memtable.key_count * _PAGES_BYTES, file_bytes)
         size = commit.memtable.size + (file_bytes if rewrites_all else 0)
         return free_bytes(self.file.fd, self._disk) >= FULL_BYTES + pages + 2 * size
 
     def _grow_map(self, write_bytes: int) -> None:
-        """Grow the map if that is due and no thread is reading; otherwise a later flush tries again.
-
-        New readers are not held back meanwhile, because the event loop would then wait for the longest read.
-        """
-        growth = due_growth(self._env, write_bytes)
-        if growth is None or (self._readers and not growth.is_urgent):
-            return
-        with self._reads_ended:
-            self._awaits_readers = True
-            is_unread = self._reads_ended.wait_for(lambda: not self._readers, _READERS_S if growth.is_urgent else 0)
-            self._awaits_readers = False
-            if is_unread:
-                grow(self._env, growth)
+        """Grow the map if that is due and no thread is reading; otherwise a later flush tries again."""
+        if (growth := due_growth(self._env, write_bytes)) is not None:
+            with self.views.exclusive(_READERS_S if growth.is_urgent else 0) as is_unread:
+                if is_unread:
+                    grow(self._env, growth)
 
     def sync(self) -> None:
         """Sync LMDB's last transaction to disk, if the store was opened in a mode that skips that."""
@@ -257,7 +242,8 @@ class Applier:
             self._disk.sync_store(self._env)
 
     def close(self, *, sync: bool) -> None:
-        """Close the store without flushing it. No thread may be reading."""
+        """Close the store without flushing it, once the running reads have ended."""
+        self.views.close()
         with contextlib.closing(self._env), contextlib.closing(self.file):
             if sync:
                 self.sync()

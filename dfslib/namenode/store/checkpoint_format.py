@@ -188,7 +188,7 @@ def in_frames(records: Iterable[T], size_of: Callable[[T], int]) -> Iterator[lis
 
 
 def _size_of(commit: Commit) -> int:
-    return sum(len(key) + len(value or b"") for key, value in commit[1])
+    return sum([len(key) + len(value or b"") for key, value in commit[1]])
 
 
 def lineage_in(commit: Commit) -> Lineage | None:

@@ -111,7 +111,7 @@ class Committer:
 
     def _record(self, commit: Prepared, changes: bytes | None) -> Record:
         before = self._applier.recorder.history.head.chain
-        return Record(commit.step.history.head, before, encode_writes(commit.writes), changes)
+        return Record(commit.step.history.head, before, encode_writes(commit.memtable.newest), changes)
 
     def _commit(self, commit: Prepared, record: Record | None, *, rewrites_all: bool) -> None:
         buffers = commit.can_stay_in_memory and self._may_buffer()
@@ -127,7 +127,9 @@ class Committer:
 
     def _may_buffer(self) -> bool:
         applier = self._applier
-        if not applier.memtable.writes and not (self._log.is_replayed and applier.read(self._schema.may_buffer)):
+        if not applier.views.memtable.key_count and not (
+            self._log.is_replayed and applier.read(self._schema.may_buffer)
+        ):
             return False
         return not self.is_full and applier.can_buffer()
 
@@ -135,7 +137,7 @@ class Committer:
         """Return whether logging a record suffices to make it durable: it fits, and a replay would reach it."""
         if self._log.is_shared:
             return True
-        if self.is_full or (self._applier.memtable.writes and not self._log.continues(record)):
+        if self.is_full or (self._applier.views.memtable.key_count and not self._log.continues(record)):
             return False
         return self._log.reserve(record, self._segment_header)
 
@@ -154,7 +156,7 @@ class Committer:
 
     def _apply(self, commit: Prepared, record: Record, *, buffers: bool) -> None:
         if buffers:
-            if not self._applier.memtable.writes:
+            if not self._applier.views.memtable.key_count:
                 self.postpone_flush()
             self._applier.apply(commit)
         else:
@@ -196,7 +198,7 @@ class Committer:
         self.flush_at_s = self._monotonic_s() + _FLUSH_AFTER_S
 
     def flush(self) -> None:
-        if self._applier.memtable.writes:
+        if self._applier.views.memtable.key_count:
             self._flush(None)
 
     def _flush(self, commit: Prepared | None) -> None:
@@ -210,4 +212,4 @@ class Committer:
 
 
 def _converts_checksums(draft: Draft) -> bool:
-    return CHECKSUMS in draft.written and draft.written[CHECKSUMS] != draft.before[CHECKSUMS]
+    return CHECKSUMS in draft.writes and draft.writes[CHECKSUMS] != draft.before[CHECKSUMS]

@@ -6,14 +6,13 @@ from collections.abc import Callable, Iterator
 from itertools import filterfalse
 from typing import Final, TypeVar
 
-from dfslib.namenode.store.read_cache import CachedTxn
+from dfslib.namenode.store.views import View
 from dfslib.tree.transactions.engine import ReadTxn, Txn, Writes
-from dfslib.tree.transactions.hash_chain import LINEAGE
-from dfslib.tree.transactions.memtable import Memtable, Overlay, add_keys
+from dfslib.tree.transactions.memtable import Memtable
+from dfslib.tree.transactions.overlay import Overlay
 from dfslib.tree.transactions.write_buffer import WriteBuffer
 
 T = TypeVar("T")
-V = TypeVar("V", bytes, bytes | None)
 
 _MANY_KEYS: Final = 1000
 """A restore writes larger batches, each into an empty key range: one scan then replaces a lookup for each key."""
@@ -28,75 +27,70 @@ class TooLong(BaseException):
 class _LimitedBuffer(WriteBuffer):
     """A write buffer that raises TooLong after `reads_max` reads, including reads of its own writes."""
 
-    def __init__(self, base: ReadTxn, reads_max: int) -> None:
-        super().__init__(base)
+    def __init__(self, initial: ReadTxn, reads_max: int) -> None:
+        super().__init__(initial)
         self._left_bytes = reads_max * _READ_BYTES
+        self.get = self._counted_get
 
-    def get(self, key: bytes) -> bytes | None:
-        return self._counted(self._writes[key] if key in self._writes else self._base.get(key))
-
-    def before(self, key: bytes) -> bytes | None:
-        return self._counted(self._base.get(key))
-
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        return ((key, self._counted(value)) for key, value in super().scan(start, end))
-
-    def _counted(self, value: V) -> V:
+    def _counted_get(self, key: bytes) -> bytes | None:
+        value = self.writes[key]
         self._left_bytes -= _READ_BYTES + len(value or b"")
         if self._left_bytes < 0:
             raise TooLong
         return value
 
+    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return map(self._counted_record, super().scan(start, end))
 
-class Draft:
-    """The next commit, in memory and invisible to readers. Every method raises as `LmdbTxn`."""
+    def _counted_record(self, record: tuple[bytes, bytes]) -> tuple[bytes, bytes]:
+        self._left_bytes -= _READ_BYTES + len(record[1])
+        if self._left_bytes < 0:
+            raise TooLong
+        return record
 
-    def __init__(self, store: CachedTxn, memtable: Memtable, number: int) -> None:
-        self.number: Final = number
-        self.written: Final[dict[bytes, bytes | None]] = {}
+
+class Draft(Overlay):
+    """The next commit, in memory and invisible to readers. `run` needs the view, and raises as `LmdbTxn`."""
+
+    def __init__(self, view: View, memtable: Memtable, number: int) -> None:
+        super().__init__(view, number)
         self.before: Final[dict[bytes, bytes | None]] = {}
-        """The previous values of the keys in `written`."""
+        """The previous values of the keys in `writes`."""
         self.each: Final[list[tuple[object, Writes]]] = []
         """The author and the writes of each transaction."""
         self.steps: Final[list[Writes]] = []
         """What each transaction wrote, divided at each `end_step`."""
         self.size = 0
         """Of all keys and values written, in bytes."""
-        self._store = store
-        self._below = memtable if memtable.writes else memtable._replace(base=store.get(LINEAGE), first=number)
-        self._writes = dict(memtable.writes)
-        self._keys = list(memtable.keys)
-        self._txn = Overlay(store, number, self._writes, self._keys)
+        self._view = view
+        self._memtable = memtable
+        self._key_count = memtable.key_count
 
     @property
     def is_change(self) -> bool:
         """Whether the draft changes anything: it writes a value, or deletes a key that existed."""
-        return any(value is not None or self.before[key] is not None for key, value in self.written.items())
+        return [*self.writes.values(), *self.before.values()].count(None) < 2 * len(self.writes)
 
     def run(self, fn: Callable[[Txn], T], by: object, reads_max: int | None = None) -> T:
         """Run a transaction, add its writes to the draft, and return its result. If it raises, nothing is added."""
-        buffer = WriteBuffer(self._txn) if reads_max is None else _LimitedBuffer(self._txn, reads_max)
+        buffer = WriteBuffer(self) if reads_max is None else _LimitedBuffer(self, reads_max)
         result = fn(buffer)
-        writes, known = buffer.writes, self._writes
-        stored = self._store.get
-        if len(writes) >= _MANY_KEYS and not known and self._store.store.has_none_among(writes):
-            was: Writes = dict.fromkeys(writes)
+        writes, view = buffer.writes, self._view
+        new = list(filterfalse(self.writes.__contains__, writes))
+        if len(new) >= _MANY_KEYS and next(view.scan(min(new), max(new) + b"\0"), None) is None:
+            self.before.update(dict.fromkeys(new))
         else:
-            was = {key: known[key] if key in known else stored(key) for key in writes if key not in self.before}
-        self.before.update(was)
+            self.before.update(zip(new, list(map(view.get, new)), strict=True))
+        self._key_count += len(new) - sum(map(view.writes.__contains__, new))
         self.size += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
-        self._lay(writes)
-        self.written.update(writes)
+        self.writes.update(writes)
         self.each.append((by, writes))
-        self.steps.extend(buffer.steps)
+        self.steps.extend(buffer.steps or [writes])
         return result
 
     def finish(self, records: Writes) -> Memtable:
-        """Add the commit's history records, and return the memtable that includes it."""
-        self._lay(records)
-        base, first, _, _, _, size = self._below
-        return Memtable(base, first, self.number, self._writes, self._keys, size + self.size)
-
-    def _lay(self, writes: Writes) -> None:
-        add_keys(self._keys, list(filterfalse(self._writes.__contains__, writes) if self._writes else writes))
-        self._writes.update(writes)
+        """Return the memtable with this commit and its history records added."""
+        below, writes = self._memtable, {**self.writes, **records}
+        if not below.key_count:
+            return Memtable(self._view.base, self.number, self.number, len(writes), self.size, writes)
+        return Memtable(below.base, below.first, self.number, self._key_count, below.size + self.size, writes, below)

@@ -86,8 +86,8 @@ class FollowerStore:
 
     def require_head(self) -> None:
         """Raise DamagedMetadata unless the file still ends with the last commit written. Raises as `apply`."""
-        with self._writing("cannot read the metadata") as applier, applier.draft():
-            pass
+        with self._writing("cannot read the metadata") as applier:
+            applier.require_head()
 
     @contextlib.contextmanager
     def _writing(self, action: str) -> Iterator[Applier]:
@@ -144,7 +144,7 @@ class FollowerStore:
     def forget_dead_readers(self) -> None:
         with self._lock:
             if self.is_open:
-                self._applier.forget_dead_readers()
+                self._applier.views.forget_dead_readers()
 
     def close(self) -> None:
         """Flush, and unlock the folder. It may be called twice. Raises InputOutput or OSError if the disk fails."""
@@ -196,7 +196,7 @@ def open_member_store(
     """
     applier = Applier(path, syncs, disk, executor, lambda: read_any_log(path), run, wall_ns)
     try:
-        if applier.memtable.writes:
+        if applier.views.memtable.key_count:
             applier.flush()
             applier.sync()
         remove_any_log(path, disk)

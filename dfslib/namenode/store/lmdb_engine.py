@@ -107,13 +107,11 @@ class LmdbEngine:
         self.tail: Final = LogTail(ports.executor)
         self._applier: Applier
         self._committer: Committer
-        self._lock = ports.executor.reentrant_lock()
-        """Guards the next four fields, and keeps requests from being queued after the sequencer's end."""
+        self._lock = ports.executor.lock()
+        """Guards the next three fields, and keeps requests from being queued after the sequencer's end."""
         self._opened = False
         self._closed = False
         self._failure = ""
-        self._readers = 0
-        self._reads_ended = ports.executor.condition(self._lock)
         self._watchers = Watchers(ports.executor)
         self._sequencer = Sequencer(self, ports.executor)
         if opened:
@@ -164,7 +162,7 @@ class LmdbEngine:
     def forget_dead_readers(self) -> None:
         with self._lock:
             if self._opened and not self._closed:
-                self._applier.forget_dead_readers()
+                self._applier.views.forget_dead_readers()
 
     @property
     def undo(self) -> UndoLog:
@@ -173,8 +171,7 @@ class LmdbEngine:
         return self._applier.undo
 
     def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
-        with self.undo.kept() as undo:
-            return self.read(fn, undo)
+        return self.read(fn, is_long=True)
 
     @contextlib.asynccontextmanager
     async def shared_with_child(self) -> AsyncIterator[int | None]:
@@ -183,26 +180,20 @@ class LmdbEngine:
         Raises as `transact`.
         """
         with self.undo.kept() as undo:
-            if self._applier.memtable.writes:
+            if self._applier.views.memtable.key_count:
                 await self.transact(_flush_request)
             yield undo
 
-    def read(self, fn: Callable[[ReadTxn], T], undo: int | None = None) -> T:
-        with self._lock:  # not the condition, which takes ten times as long
+    def read(self, fn: Callable[[ReadTxn], T], *, is_long: bool = False) -> T:
+        if self._closed or not self._opened:
             self._require_open()
-            self._readers += 1
         try:
-            result = self._applier.read(fn, undo, self._watchers.before_reading)
-            if self._leader is not None:  # checked afterwards: this process may have been paused during the read
-                self._require_leading()
-            return result
+            result = self._applier.read_long(fn) if is_long else self._applier.read(fn, self._watchers.before_reading)
         except DAMAGE as error:
             raise self._report_damage(error) from error
-        finally:
-            with self._lock:
-                self._readers -= 1
-                if self._closed:
-                    self._reads_ended.notify_all()
+        if self._leader is not None:  # checked afterwards: this process may have been paused during the read
+            self._require_leading()
+        return result
 
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
         with self._lock:
@@ -224,8 +215,8 @@ class LmdbEngine:
 
     @property
     def positions(self) -> tuple[int, int]:
-        last, memtable = self.history.head.number, self._applier.memtable
-        return (memtable.first - 1, memtable.last) if memtable.writes else (last, last)
+        last, memtable = self.history.head.number, self._applier.views.memtable
+        return (memtable.first - 1, memtable.last) if memtable.key_count else (last, last)
 
     @property
     def was_full(self) -> bool:
@@ -241,13 +232,11 @@ class LmdbEngine:
         return self._applier.recorder.run
 
     def close(self) -> None:
-        with self._reads_ended:
+        with self._lock:
             if self._closed:
                 return
             self._closed = True
             self._sequencer.end()
-            # LMDB runs without the GIL, so closing it now could unmap what a reader is reading.
-            self._reads_ended.wait_for(lambda: self._readers == 0)
         if not self._opened:
             self._unlock_folder()
             return
@@ -285,7 +274,7 @@ class LmdbEngine:
         """Pass a store error to `on_damage` if it indicates damage, and return the error to raise to the caller."""
         if isinstance(error, NO_DAMAGE):
             return caller_error(error)
-        self._applier.clear_cache()
+        self._applier.views.retire()
         is_served = self.on_damage(str(error))
         if is_served and isinstance(error, WrittenByOthers):
             self._applier.file.stop_watching()
@@ -339,7 +328,7 @@ class LmdbEngine:
     # ------------------------------------------------------------------- see sequencer.Target
 
     def due_in_s(self) -> float | None:
-        if not self._applier.memtable.writes or self._failure:
+        if not self._applier.views.memtable.key_count or self._failure:
             return None
         return self._committer.flush_at_s - self._ports.clock.monotonic_s()
 
@@ -374,8 +363,8 @@ class LmdbEngine:
             return [Settlement(None, None)]
         if isinstance(first, Summed) and committer.load(first):
             return [Settlement(None, None)]
-        with self._applier.draft() as draft:
-            outcomes = [self._run(draft, request) for request in group if draft.size <= _GROUP_BYTES]
+        outcomes: list[Settlement] = []
+        draft = self._applier.draft(partial(self._run, group, outcomes, None))
         if not draft.is_change:
             return self._unchanged(outcomes)
         committer.commit(draft)
@@ -389,9 +378,7 @@ class LmdbEngine:
         try:
             if not self._applier.file.is_in_place():
                 return False
-            with self._applier.draft() as draft, contextlib.suppress(TooLong):
-                for request in group:
-                    outcomes.append(self._run(draft, request, _SHORT_READS))
+            draft = self._applier.draft(partial(self._run, group, outcomes, _SHORT_READS))
         except (OSError, *DAMAGE):  # `commit` meets it again, and handles it
             return False
 
@@ -426,19 +413,24 @@ class LmdbEngine:
             return [Settlement(None, stale)] * len(outcomes)
         return outcomes
 
-    def _run(self, draft: Draft, request: Queued, reads_max: int | None = None) -> Settlement:
-        try:
-            return Settlement(draft.run(request.fn, request.by, reads_max), None)
-        except TooLong:
-            raise
-        except StopIteration as error:  # a future cannot hold one (PEP 479)
-            wrong = RuntimeError(f"a transaction raised {error!r}")
-            wrong.__cause__ = error
-            return Settlement(None, wrong)
-        except DAMAGE as error:
-            return Settlement(None, self._report_damage(error))
-        except BaseException as error:  # noqa: BLE001 - it belongs to the caller
-            return Settlement(None, error)
+    def _run(self, group: Sequence[Queued], outcomes: list[Settlement], reads_max: int | None, draft: Draft) -> None:
+        """Run transactions in a draft and add their outcomes, until it is large or one exceeds `reads_max`."""
+        for request in group:
+            if draft.size > _GROUP_BYTES:
+                return
+            try:
+                outcome = Settlement(draft.run(request.fn, request.by, reads_max), None)
+            except TooLong:
+                return
+            except StopIteration as error:  # a future cannot hold one (PEP 479)
+                wrong = RuntimeError(f"a transaction raised {error!r}")
+                wrong.__cause__ = error
+                outcome = Settlement(None, wrong)
+            except DAMAGE as error:
+                outcome = Settlement(None, self._report_damage(error))
+            except BaseException as error:  # noqa: BLE001 - it belongs to the caller
+                outcome = Settlement(None, error)
+            outcomes.append(outcome)
 
 
 def _flush_request(_: Txn) -> None:

@@ -11,13 +11,14 @@ as missing only if both of its neighbours are intact and in order.
 from __future__ import annotations
 
 import struct
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
+import msgspec
 from crc32c import crc32c
 
-from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, DamagedMetadata
+from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, KEY_MAX, UNCOUNTED, DamagedMetadata, Writes
 from dfslib.tree.transactions.hash_chain import LINEAGE
 from dfslib.tree.transactions.memtable import Memtable
 
@@ -35,7 +36,7 @@ _RESIDUE: Final = 0x48674BC7
 _AFTER_ALL: Final = b"\xff" * (KEY_MAX + 1)
 
 
-class Gap(NamedTuple):
+class Gap(msgspec.Struct, frozen=True, gc=False):
     """The range between two adjacent keys of a snapshot, which is known to contain no key."""
 
     before: bytes
@@ -93,10 +94,6 @@ class LmdbTxn:
         stored: bytes | None = self._txn.get(key)
         return _checked(key, stored) if self._has_checksums and stored is not None else stored
 
-    def has_none_among(self, keys: Collection[bytes]) -> bool:
-        """Return whether the store has no key from the least to the greatest of `keys`, which must not be empty."""
-        return next(self.scan(min(keys), max(keys) + b"\0"), None) is None
-
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         has_checksums = self._has_checksums
         with self._txn.cursor() as cursor:
@@ -113,46 +110,33 @@ class LmdbTxn:
         Do not overwrite a long value in the transaction that wrote it: it would keep all its pages, which LMDB's
         verifier reports as damage.
         """
-        new = _with_checksum(key, value) if self._has_checksums and value is not None else value
+        new = None if value is None else self._stored([(key, value)])[0][1]
         stored: bytes | None = self._txn.pop(key) if new is None else self._txn.replace(key, new)
         return _checked(key, stored) if self._has_checksums and stored is not None else stored
 
-    def write_commits(self, commits: Memtable) -> None:
-        """Write a memtable. Raises DamagedMetadata unless it follows the store's last commit."""
+    def write_commits(self, commits: Memtable, writes: Writes) -> None:
+        """Write a memtable's combined `writes`. Raises DamagedMetadata unless it follows the store's last commit."""
         if self.number != commits.first or self.get(LINEAGE) != commits.base:
             raise DamagedMetadata(OTHER_STORE)
         if commits.last != commits.first:
             self.set_number(commits.last)
-        writes = commits.writes
-        if len(commits.keys) >= APPENDED_KEYS and self._append_commits(commits):
+        keys = sorted(writes)
+        records = [(key, value) for key in keys if (value := writes[key]) is not None]
+        if len(records) == len(keys) >= APPENDED_KEYS and (after := self._remove_from(keys[0])) is not None:
+            if self._put_at_end(records) != len(keys):
+                raise DamagedMetadata(f"the store has keys after {keys[0][:64]!r} that no scan finds")
+            for key, value in after:
+                if key not in writes:
+                    self.write(key, value)
             return
-        for key in commits.keys:
+        for key in keys:
             if writes[key] is None:
                 self._txn.delete(key)
-        has_checksums = self._has_checksums
         with self._txn.cursor() as cursor:
-            cursor.putmulti(
-                (key, _with_checksum(key, value) if has_checksums else value)
-                for key in commits.keys
-                if (value := writes[key]) is not None
-            )
+            cursor.putmulti(self._stored(records))
 
-    def _append_commits(self, commits: Memtable) -> bool:
-        """Write a memtable with LMDB's fast append, and return whether that was possible.
-
-        It is possible if the memtable deletes nothing and its keys sort after nearly all stored keys.
-        """
-        keys = commits.keys
-        values: list[Any] = list(map(commits.writes.__getitem__, keys))
-        if None in values or (after := self._remove_from(keys[0])) is None:
-            return False
-        stored = map(_with_checksum, keys, values) if self._has_checksums else values
-        if self._put_at_end(zip(keys, stored, strict=True)) != len(keys):
-            raise DamagedMetadata(f"the store has keys after {keys[0][:64]!r} that no scan finds")
-        for key, value in after:
-            if key not in commits.writes:
-                self.write(key, value)
-        return True
+    def _stored(self, records: Sequence[tuple[bytes, bytes]]) -> Sequence[tuple[bytes, bytes]]:
+        return _with_checksums(records) if self._has_checksums else records
 
     def load(self, parts: Iterable[Sequence[tuple[bytes, bytes]]]) -> bool:
         """Bulk-load sorted keys for a restore, into an empty key range that sorts after nearly all stored keys.
@@ -169,9 +153,7 @@ class LmdbTxn:
                 after = self._remove_from(first)
             if after is None or (after and after[0][0] <= last):
                 return False
-            # Like `_with_checksum`, but without a call for each record.
-            stored = ((key, value + _pack_checksum(crc32c(key + value))) for key, value in records)
-            if self._put_at_end(stored if self._has_checksums else records) != len(records):
+            if self._put_at_end(records) != len(records):
                 return False
         for key, value in after or ():
             self.write(key, value)
@@ -180,8 +162,7 @@ class LmdbTxn:
     def append(self, records: Sequence[tuple[bytes, bytes]]) -> bool:
         """Append sorted keys after all stored ones. Return False if any is out of order. Then call `set_number`."""
         self._txn.delete(UNCOUNTED)
-        stored = ((key, _with_checksum(key, value)) for key, value in records) if self._has_checksums else records
-        return self._put_at_end(stored) == len(records)
+        return self._put_at_end(records) == len(records)
 
     def _remove_from(self, start: bytes) -> list[tuple[bytes, bytes]] | None:
         """Delete and return the keys from `start` on, because LMDB appends only after its last key.
@@ -195,24 +176,25 @@ class LmdbTxn:
             self._txn.delete(key)
         return after
 
-    def _put_at_end(self, stored: Iterable[tuple[bytes, bytes]]) -> int:
+    def _put_at_end(self, records: Sequence[tuple[bytes, bytes]]) -> int:
         """Append records, and return how many were written: LMDB silently skips those that are out of order.
 
         Appending needs no search and fills pages completely, while inserting leaves them half empty.
         """
         with self._txn.cursor() as cursor:
-            return int(cursor.putmulti(stored, append=True)[1])
+            return int(cursor.putmulti(self._stored(records), append=True)[1])
 
     def finish(self) -> None:
         """Add or strip the checksums of all values if the key CHECKSUMS was added or removed. Call this last."""
         if (self._txn.get(CHECKSUMS) is not None) == self._has_checksums:
             return
-        convert = _checked if self._has_checksums else _with_checksum
         with self._txn.cursor() as cursor:
             for key, stored in cursor:
-                if self._has_checksums:  # the value gets shorter: see `write`
-                    cursor.delete()
-                cursor.put(key, convert(key, stored))
+                if self._has_checksums:
+                    cursor.delete()  # the value gets shorter: see `write`
+                    cursor.put(key, _checked(key, stored))
+                else:
+                    cursor.put(*_with_checksums([(key, stored)])[0])
 
 
 def _seek(cursor: Any, key: bytes) -> tuple[bytes, bool]:
@@ -232,8 +214,8 @@ def _seek(cursor: Any, key: bytes) -> tuple[bytes, bool]:
     return before, bool(cursor.next())
 
 
-def _with_checksum(key: bytes, value: bytes) -> bytes:
-    return value if key == FORMAT else value + _pack_checksum(crc32c(key + value))
+def _with_checksums(records: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    return [(key, value if key == FORMAT else value + _pack_checksum(crc32c(key + value))) for key, value in records]
 
 
 def _checked(key: bytes, stored: bytes) -> bytes:

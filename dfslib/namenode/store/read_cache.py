@@ -1,7 +1,7 @@
-"""Caches reads of LMDB's latest transaction.
+"""Caches the reads of one LMDB transaction.
 
 Nearly every request reads the same few keys. Each LMDB call releases the GIL, and passing that between threads costs
-more than the call. Each LMDB transaction, about one a second, gets a new cache, so nothing is ever stale.
+more than the call.
 
 Most other lookups are for keys that do not exist yet. Inode and block numbers increase, so new keys of one kind fall
 into the same gap between two stored keys, and one search answers for all of them.
@@ -9,10 +9,11 @@ into the same gap between two stored keys, and one search answers for all of the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from dfslib.namenode.store.lmdb_txn import NO_GAP, Gap, LmdbTxn
+from dfslib.tree.transactions.overlay import Get, Layer
 
 _KEYS_MAX: Final = 10_000
 _VALUE_MAX: Final = 1000
@@ -21,74 +22,48 @@ _KIND_BYTES: Final = 2
 """The length of the prefix that gives a key's kind (tree/keys.py). The last gap of each kind is cached."""
 
 
-class _Cached:
-    """The values read in one LMDB transaction, and the last gap found for each kind of key."""
-
-    def __init__(self, commit: int) -> None:
-        self.commit: Final = commit
-        self.values: Final[dict[bytes, bytes | None]] = {}
-        self.gaps: Final[dict[bytes, Gap]] = {}
-
-
-class ReadCache:
-    """A thread-safe cache of the values read from LMDB's latest transaction."""
-
-    def __init__(self) -> None:
-        self._last = _Cached(-1)
-
-    def over(self, txn: Any) -> CachedTxn:
-        """Wrap a read-only LMDB transaction so that its reads use the cache."""
-        cached = self._last
-        if cached.commit != txn.id() or len(cached.values) > _KEYS_MAX:
-            self._last = cached = _Cached(txn.id())
-        return CachedTxn(txn, cached)
-
-    def clear(self) -> None:
-        """Empty the cache, because its values may have been read from a damaged file."""
-        self._last = _Cached(-1)
-
-
 class CachedTxn:
-    """A `ReadTxn` that consults the cache first. It raises as `LmdbTxn`."""
+    """A `ReadTxn` that remembers what it has read from a read-only LMDB transaction. It raises as `LmdbTxn`."""
 
-    def __init__(self, txn: Any, cached: _Cached) -> None:
-        self._txn = txn
-        self._values = cached.values
-        self._gaps = cached.gaps
-        self._store: LmdbTxn | None = None
-
-    @property
-    def store(self) -> LmdbTxn:
-        """The underlying LMDB snapshot, for reads that bypass the cache."""
-        if self._store is None:
-            self._store = LmdbTxn(self._txn)
-        return self._store
-
-    @property
-    def has_read_file(self) -> bool:
-        return self._store is not None
-
-    @property
-    def number(self) -> int:
-        return self.store.number
-
-    def get(self, key: bytes) -> bytes | None:
-        values = self._values
-        if key in values:
-            return values[key]
-        before, behind = self._gaps.get(key[:_KIND_BYTES], NO_GAP)
-        value = None if before < key < behind else self._find(key)
-        if len(values) <= _KEYS_MAX and (value is None or len(value) <= _VALUE_MAX):
-            values[key] = value
-        return value
+    def __init__(self, txn: Any, check_file: Callable[[], None] = lambda: None) -> None:
+        self._check_file = check_file
+        self._store = LmdbTxn(txn)
+        self.number: Final = self._store.number
+        self._values = Layer()
+        self._values.__missing__ = self._find
+        self.get: Get = self._values.__getitem__
+        self._gaps: dict[bytes, Gap] = {}
+        self.has_read_file = False
+        """Set, after a call of `check_file`, by the first read that the cache cannot answer. It may be reset."""
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        before, behind = self._gaps.get(start[:_KIND_BYTES], NO_GAP)
-        return iter(()) if before < start and end <= behind else self.store.scan(start, end)
+        gap = self._gaps.get(start[:_KIND_BYTES], NO_GAP)
+        if gap.before < start and end <= gap.after:
+            return iter(())
+        if not self.has_read_file:
+            self._begin_reading()
+        return self._store.scan(start, end)
 
     def _find(self, key: bytes) -> bytes | None:
-        found = self.store.find(key)
-        if isinstance(found, Gap):
-            self._gaps[key[:_KIND_BYTES]] = found
-            return None
-        return found
+        gap, value = self._gaps.get(key[:_KIND_BYTES], NO_GAP), None
+        if not gap.before < key < gap.after:
+            if not self.has_read_file:
+                self._begin_reading()
+            if isinstance(found := self._store.find(key), Gap):
+                self._gaps[key[:_KIND_BYTES]] = found
+            else:
+                value = found
+        if value is None or len(value) <= _VALUE_MAX:
+            if len(self._values) >= _KEYS_MAX:
+                self._values.clear()
+            self._values[key] = value
+        return value
+
+    def _begin_reading(self) -> None:
+        self._check_file()
+        self.has_read_file = True
+
+    def close(self) -> None:
+        """Free the cache now. It refers to this object, so it would otherwise wait for the cycle collector."""
+        self._values.clear()
+        del self._values.__missing__

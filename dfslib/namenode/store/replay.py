@@ -47,4 +47,4 @@ def replay(store: ReadTxn, contents: LogContents) -> Memtable:
     if last < contents.last_number:
         raise DamagedMetadata(f"the store ends with commit {last}, but commit {contents.last_number} was made")
     size = sum(len(key) + len(value or b"") for key, value in writes.items())
-    return Memtable(store.get(LINEAGE), stored + 1, last, writes, sorted(writes), size) if writes else EMPTY
+    return Memtable(store.get(LINEAGE), stored + 1, last, len(writes), size, writes) if writes else EMPTY

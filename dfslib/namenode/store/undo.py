@@ -27,9 +27,8 @@ from dfslib.namenode.store.lmdb_txn import LmdbTxn
 from dfslib.namenode.store.reader import Reader
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
-from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.engine import ReadTxn, Writes
 from dfslib.tree.transactions.hash_chain import OWN_KEYS, lineage_of
-from dfslib.tree.transactions.memtable import Memtable
 from dfslib.wire.frames import frame, read_frames
 
 log = logging.getLogger("dfs.metadata")
@@ -88,14 +87,14 @@ class UndoLog:
             self._bytes_left[file] = UNDONE_BYTES
         return file
 
-    def note(self, commits: Memtable, chain: bytes, store: LmdbTxn) -> None:
-        """Write the values that these commits are about to replace to all open undo logs.
+    def note(self, first: int, writes: Writes, chain: bytes, store: LmdbTxn) -> None:
+        """Write the values that the commits from `first` on are about to replace to all open undo logs.
 
         `chain` is the hash chain of the last commit. An undo log that misses one record gets no more.
         """
         if not self.is_kept:
             return
-        record = frame(_encode(_Undo(commits.first, chain, {key: store.replaced(key) for key in commits.keys})))
+        record = frame(_encode(_Undo(first, chain, {key: store.replaced(key) for key in writes})))
         with self._lock:
             for file in list(self._bytes_left):
                 left = self._bytes_left.pop(file) - len(record)

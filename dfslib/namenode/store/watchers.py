@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 
 from dfslib.runtime.executor import Executor
-from dfslib.tree.transactions.engine import ReadTxn, Watch, Writes
+from dfslib.tree.transactions.engine import Watch, Writes
 
 log = logging.getLogger("dfs.metadata")
 
@@ -24,13 +24,13 @@ class Watchers:
         """Remember the transactions of a commit that is about to be applied."""
         self._pending = number, transactions
 
-    def before_reading(self, snapshot: ReadTxn) -> None:
-        """Call the listeners from a reader's thread if its snapshot has a commit that they have not been given yet.
+    def before_reading(self, number: int) -> None:
+        """Call the listeners from a reader's thread if they have not been given the commit that it reads yet.
 
         A reader may see a commit long before the commit thread runs again.
         """
-        if self._pending is not None:
-            self._call_listeners(snapshot.number)
+        if (pending := self._pending) is not None and pending[0] == number:
+            self._call_listeners(number)
 
     def notify(self, number: int) -> None:
         """Call the listeners with this commit, unless that has been done. One that fails does not affect the others."""

@@ -54,7 +54,7 @@ class ReadTxn(Protocol):
         """The number of the last commit in this snapshot. In a `Txn`, the number of the commit being made."""
         ...
 
-    def get(self, key: bytes) -> bytes | None: ...
+    def get(self, key: bytes, /) -> bytes | None: ...
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys in [start, end) with their values, in order, as they are when the scan begins."""
@@ -63,6 +63,9 @@ class ReadTxn(Protocol):
 
 class Txn(ReadTxn, Protocol):
     """A read-write transaction: a snapshot that also sees its own writes."""
+
+    snapshot_prefixes: frozenset[bytes]
+    """Writing a key that starts with one of these two-byte prefixes raises ReadOnly."""
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key's value. Raises ValueError if the key is empty, too long or reserved for the engine."""
@@ -81,7 +84,7 @@ class Txn(ReadTxn, Protocol):
         """The writes of this transaction so far."""
         ...
 
-    def before(self, key: bytes) -> bytes | None:
+    def before(self, key: bytes, /) -> bytes | None:
         """Return the value that the key had when the transaction began."""
         ...
 

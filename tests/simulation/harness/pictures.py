@@ -65,7 +65,7 @@ class Past:
 
         def prepare_and_note(applier: Applier, draft: Draft) -> Prepared:
             with Reader(applier._env) as txn:
-                store = applier.memtable.over(LmdbTxn(txn))
+                store = applier.views.memtable.over(LmdbTxn(txn))
                 before = {key: value for kind in _KINDS for key, value in store.scan(kind, bytes([kind[0] + 1]))}
             commit = prepare(applier, draft)
             self._note(applier.recorder.history.head, commit.step.history.head, draft.steps, before)

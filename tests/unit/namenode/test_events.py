@@ -409,8 +409,8 @@ def test_paths_are_those_of_the_commit_when_the_metadata_was_unreadable_meanwhil
         place = await begin(process)
         read, failed = process.engine.read, threading.Event()
 
-        def lapsed(fn, undo=None):
-            read(fn, undo)
+        def lapsed(fn):
+            read(fn)
             failed.set()
             raise Unavailable("the leader lease has lapsed")
 

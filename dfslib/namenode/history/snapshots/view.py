@@ -10,23 +10,23 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import ReadOnly
 from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, FileType, InodeId
 from dfslib.namenode.history.snapshots import numbers, table
 from dfslib.namenode.history.snapshots.past import Past, PastFile
 from dfslib.namenode.history.snapshots.shown import Shown
 from dfslib.tree import keys, records
 from dfslib.tree.records import Dentry
-from dfslib.tree.transactions.engine import ReadTxn, Txn, Writes, prefix_end
+from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 _KINDS: Final = frozenset(keys.INODES + keys.DENTRIES + keys.NAMES + keys.XATTRS + keys.CHUNKS + keys.PAGE_LISTS)
 """The first bytes of the keys in which an inode number follows."""
-_SHADOW: Final = b"\x10"
 _ALIAS: Final = b"\x20"
 _EXPORT: Final = b"\x40"
-"""The first bytes of FIRST_SNAPSHOT_INODE, numbers.FIRST and FIRST_EXPORT_INODE. Comparing them is the only cost that
+"""The first bytes of numbers.FIRST and FIRST_EXPORT_INODE. Comparing them is the only cost that
 this module adds to a request for a live file.
 """
+SNAPSHOT_PREFIXES: Final = frozenset(bytes([kind, first]) for kind in _KINDS for first in range(0x10, 0x100))
+"""How the keys of the inodes from FIRST_SNAPSHOT_INODE on begin. No client may write them."""
 _REFERRER: Final = slice(keys.OWNER_END, keys.OWNER_END + 1)
 """The first byte of the inode number in an `r` key."""
 
@@ -34,17 +34,14 @@ _REFERRER: Final = slice(keys.OWNER_END, keys.OWNER_END + 1)
 class SnapshotView:
     """A `ReadTxn` that adds the `.snapshots` directories to another."""
 
-    __slots__ = ("_aliases", "_has_entry", "_read")
-
     def __init__(self, txn: ReadTxn, has_entry: bool = True) -> None:
         """Without `has_entry`, no directory has the entry `.snapshots`, but what is below it can be read by number."""
+        self.number: Final = txn.number
+        self.initial = txn
+        """The state from which snapshots are read. A transaction's changes reach the history only when it ends."""
         self._read = txn
         self._has_entry = has_entry
         self._aliases: _Aliases | None = None
-
-    @property
-    def number(self) -> int:
-        return self._read.number
 
     def get(self, key: bytes) -> bytes | None:
         value = self._read.get(key)
@@ -67,53 +64,15 @@ class SnapshotView:
             self._aliases = _Aliases(self.initial)
         return self._aliases
 
-    @property
-    def initial(self) -> ReadTxn:
-        """The state from which snapshots are read. A transaction's changes reach the history only when it ends."""
-        return self._read
-
 
 class TreeTxn(SnapshotView):
-    """A `Txn` that can read snapshots, and raises ReadOnly at any attempt to change one."""
-
-    __slots__ = ("_txn",)
+    """A `Txn` that can read snapshots. Its writes go straight to the other transaction."""
 
     def __init__(self, txn: Txn, has_entry: bool = True) -> None:
         super().__init__(txn, has_entry)
-        self._txn = txn
-
-    def put(self, key: bytes, value: bytes) -> None:
-        if key[1:2] >= _SHADOW and key[0] in _KINDS:
-            raise _read_only()
-        self._txn.put(key, value)
-
-    def delete(self, key: bytes) -> None:
-        if key[1:2] >= _SHADOW and key[0] in _KINDS:
-            raise _read_only()
-        self._txn.delete(key)
-
-    def write_all(self, writes: Writes) -> None:
-        if any(key[1:2] >= _SHADOW and key[0] in _KINDS for key in writes):
-            raise _read_only()
-        self._txn.write_all(writes)
-
-    @property
-    def writes(self) -> Writes:
-        return self._txn.writes
-
-    @property
-    def initial(self) -> ReadTxn:
-        return self._txn.initial
-
-    def before(self, key: bytes) -> bytes | None:
-        return self._txn.before(key)
-
-    def end_step(self) -> None:
-        self._txn.end_step()
-
-
-def _read_only() -> ReadOnly:
-    return ReadOnly("snapshots are read-only")
+        self.put, self.delete, self.write_all, self.end_step = txn.put, txn.delete, txn.write_all, txn.end_step
+        self.writes, self.before, self.initial = txn.writes, txn.before, txn.initial
+        self.snapshot_prefixes = txn.snapshot_prefixes
 
 
 class _Aliases:

@@ -24,7 +24,7 @@ from dfslib.transfer.answers import answer_json
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.tree.transactions.hash_chain import lineage_of
-from dfslib.tree.transactions.memtable import Overlay
+from dfslib.tree.transactions.overlay import Overlay
 from dfslib.version import VERSION
 from dfslib.wire import messages, routes
 from dfslib.wire.api import allowed
@@ -53,9 +53,7 @@ class LoggedStore:
         self._members = members
         self._commits: list[Commit] = []
         self._writes: dict[bytes, bytes | None] = {}
-        self._keys: list[bytes] = []
-        """The writes of `_commits`, and their sorted keys. They are cached, because unauthenticated requests read them.
-        """
+        """The writes of `_commits`. They are cached, because unauthenticated requests read them."""
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
         """Call `fn` on a snapshot of the store with the unapplied commits on top, and return its result.
@@ -68,8 +66,8 @@ class LoggedStore:
         commits = self._members.commits_after(store.number)
         if commits != self._commits:
             self._writes = {key: value for commit in commits for key, value in decode_writes(commit.data).items()}
-            self._keys, self._commits = sorted(self._writes), commits
-        return Overlay(store, commits[-1].number, self._writes, self._keys) if commits else store
+            self._commits = commits
+        return Overlay(store, commits[-1].number, self._writes) if commits else store
 
 
 class Leaderless:

@@ -31,7 +31,7 @@ from dfslib.runtime.system import CLOCK, DISK, EXECUTOR, SYSTEM
 from dfslib.tree.transactions import hash_chain
 from dfslib.tree.transactions.engine import KEY_MAX, DamagedMetadata, Txn
 from dfslib.tree.transactions.history import Lineage
-from dfslib.tree.transactions.memtable import Overlay
+from dfslib.tree.transactions.overlay import Overlay
 from dfslib.version import FORMAT_VERSION
 from tests.fixtures.logs import FakeSharedLog
 from tests.unit.namenode.stores import CLUSTER, make_store
@@ -319,9 +319,7 @@ def test_a_damaged_snapshot_replaces_nothing(leader: Leader, folder: Path, tmp_p
     data = snapshot.read_bytes()
     wrong = {b"0": b"never written"}  # in a file whose checksums are right
     leader.engine.read(
-        lambda txn: write_snapshot(
-            Overlay(txn, number, wrong, [b"0"]), Header("checkpoint", "", 0, 0, 0, 0), snapshot, DISK
-        )
+        lambda txn: write_snapshot(Overlay(txn, number, wrong), Header("checkpoint", "", 0, 0, 0, 0), snapshot, DISK)
     )
     forged = snapshot.read_bytes()
     replica = replica_of(folder)
