@@ -93,7 +93,8 @@ format version and a migration (migrations/).
 from __future__ import annotations
 
 import struct
-from functools import lru_cache
+from collections.abc import Callable
+from functools import lru_cache, partial
 from hashlib import blake2b
 from typing import Final
 
@@ -180,9 +181,43 @@ HOLES: Final = b"G"
 UNFREED: Final = b"shf"
 PURGED: Final = b"shp"
 
-
-def inode(ino: InodeId) -> bytes:
-    return _ID.pack(b"i", ino)
+# The keys and prefixes that consist of a kind and numbers. Packing them runs no Python code.
+inode: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, INODES)
+dentries: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, DENTRIES)
+names: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, NAMES)
+chunk: Final[Callable[[InodeId, int], bytes]] = partial(_ID2.pack, CHUNKS)
+chunks: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, CHUNKS)
+page_list: Final[Callable[[InodeId, int], bytes]] = partial(_ID2.pack, PAGE_LISTS)
+fragmented: Final[Callable[[InodeId, int], bytes]] = partial(_STATE2.pack, FRAGMENTED)
+block: Final[Callable[[BlockId], bytes]] = partial(_ID.pack, BLOCKS)
+deferred: Final[Callable[[BlockId], bytes]] = partial(_ID.pack, DEFERRED)
+references: Final[Callable[[BlockId], bytes]] = partial(_ID.pack, REFERENCES)
+holding: Final[Callable[[int, BlockId], bytes]] = partial(_ID2.pack, HOLDINGS)
+holdings: Final[Callable[[int], bytes]] = partial(_ID.pack, HOLDINGS)
+misplaced: Final[Callable[[BlockId], bytes]] = partial(_ID.pack, MISPLACED)
+stripe: Final[Callable[[int], bytes]] = partial(_STATE.pack, STRIPES)
+erasure_policy: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, ERASURE_POLICIES)
+xattrs: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, XATTRS)
+lease: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, LEASES)
+tree_locks: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, TREE_LOCKS)
+bucket_settings: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, BUCKET_SETTINGS)
+export: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, EXPORTS)
+project: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, PROJECTS)
+shared: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, SHARED)
+deleted_project: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, DELETED_PROJECTS)
+grants: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, GRANTS)
+phase: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, CHANGING)
+unmarked: Final[Callable[[InodeId, InodeId], bytes]] = partial(_STATE2.pack, CHANGING)
+schedule: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, SCHEDULES)
+hole: Final[Callable[[InodeId, int], bytes]] = partial(_ID2.pack, HOLES)
+holes: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, HOLES)
+garbage: Final[Callable[[BlockId], bytes]] = partial(_STATE.pack, GARBAGE)
+sparse: Final[Callable[[BlockId], bytes]] = partial(_STATE.pack, SPARSE)
+detached: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, DETACHED)
+orphan: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, ORPHANS)
+upload: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, UPLOADS)
+recopied: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, RECOPIED)
+immutable: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, IMMUTABLES)
 
 
 def inode_of(inode_key: bytes) -> InodeId:
@@ -191,10 +226,6 @@ def inode_of(inode_key: bytes) -> InodeId:
 
 def dentry(parent: InodeId, name: bytes) -> bytes:
     return _ID.pack(b"d", parent) + name
-
-
-def dentries(parent: InodeId) -> bytes:
-    return _ID.pack(b"d", parent)
 
 
 def name_of(dentry_key: bytes) -> bytes:
@@ -209,10 +240,6 @@ def name(ino: InodeId, parent: InodeId, entry: bytes) -> bytes:
     return _ID2.pack(NAMES, ino, parent) + entry
 
 
-def names(ino: InodeId) -> bytes:
-    return _ID.pack(NAMES, ino)
-
-
 def place_of(name_key: bytes) -> tuple[InodeId, bytes]:
     """Return the directory and the name in an `m` key."""
     return InodeId(_ID2.unpack_from(name_key)[2]), name_key[_ID2.size :]
@@ -222,38 +249,18 @@ def chunk_of(offset: int) -> int:
     return offset // BLOCK_SIZE
 
 
-def chunk(ino: InodeId, index: int) -> bytes:
-    return _ID2.pack(b"e", ino, index)
-
-
-def chunks(ino: InodeId) -> bytes:
-    return _ID.pack(b"e", ino)
-
-
 def page(ino: InodeId, start: int) -> bytes:
     """Return the key of the page that starts at this offset of the file."""
-    return _ID.pack(b"e", ino) + _page(start)
+    index, within = divmod(start, BLOCK_SIZE)
+    return chunk(ino, index) + _IN_CHUNK.pack(within) if within else chunk(ino, index)
 
 
 def page_start(page_key: bytes) -> int:
     return _page_at(page_key, _ID.size)
 
 
-def _page(start: int) -> bytes:
-    index, within = divmod(start, BLOCK_SIZE)
-    return _NUMBER.pack(index) + _IN_CHUNK.pack(within) if within else _NUMBER.pack(index)
-
-
 def _page_at(key: bytes, at: int) -> int:
     return int(_NUMBER.unpack_from(key, at)[0]) * BLOCK_SIZE + int.from_bytes(key[at + _NUMBER.size :], "big")
-
-
-def page_list(ino: InodeId, index: int) -> bytes:
-    return _ID2.pack(PAGE_LISTS, ino, index)
-
-
-def fragmented(ino: InodeId, index: int) -> bytes:
-    return _STATE2.pack(FRAGMENTED, ino, index)
 
 
 def chunk_named(key: bytes) -> tuple[InodeId, int]:
@@ -262,25 +269,13 @@ def chunk_named(key: bytes) -> tuple[InodeId, int]:
     return InodeId(ino), index
 
 
-def block(block_id: BlockId) -> bytes:
-    return _ID.pack(b"b", block_id)
-
-
 def block_of(block_key: bytes) -> BlockId:
     """Return the block id in a `b` or `w` key."""
     return BlockId(_ID.unpack(block_key)[1])
 
 
-def deferred(block_id: BlockId) -> bytes:
-    return _ID.pack(b"w", block_id)
-
-
 def reference(block_id: BlockId, ino: InodeId, start: int) -> bytes:
-    return _ID2.pack(b"r", block_id, ino) + _page(start)
-
-
-def references(block_id: BlockId) -> bytes:
-    return _ID.pack(b"r", block_id)
+    return references(block_id) + page(ino, start)[len(CHUNKS) :]
 
 
 def reference_target(reference_key: bytes) -> tuple[InodeId, int]:
@@ -294,20 +289,8 @@ def node_number(node_id: NodeId) -> int:
     return int.from_bytes(blake2b(node_id.encode(), digest_size=_NUMBER.size).digest(), "big")
 
 
-def holding(node_number: int, block_id: BlockId) -> bytes:
-    return _ID2.pack(HOLDINGS, node_number, block_id)
-
-
-def holdings(node_number: int) -> bytes:
-    return _ID.pack(HOLDINGS, node_number)
-
-
 def unsettled(copies: int, block_id: BlockId) -> bytes:
     return _COPIES.pack(UNSETTLED, min(copies, _COPIES_MAX), block_id)
-
-
-def misplaced(block_id: BlockId) -> bytes:
-    return _ID.pack(MISPLACED, block_id)
 
 
 def last_number(key: bytes) -> BlockId:
@@ -315,20 +298,8 @@ def last_number(key: bytes) -> BlockId:
     return BlockId(_NUMBER.unpack_from(key, len(key) - _NUMBER.size)[0])
 
 
-def stripe(stripe_id: int) -> bytes:
-    return _STATE.pack(STRIPES, stripe_id)
-
-
-def erasure_policy(directory: InodeId) -> bytes:
-    return _STATE.pack(ERASURE_POLICIES, directory)
-
-
 def xattr(ino: InodeId, name: bytes) -> bytes:
     return _ID.pack(b"x", ino) + name
-
-
-def xattrs(ino: InodeId) -> bytes:
-    return _ID.pack(b"x", ino)
 
 
 def node(node_id: NodeId) -> bytes:
@@ -355,14 +326,6 @@ def session_of(session_key: bytes) -> str:
     return session_key[len(SESSIONS) :].decode()
 
 
-def lease(directory: InodeId) -> bytes:
-    return _STATE.pack(LEASES, directory)
-
-
-def tree_locks(ino: InodeId) -> bytes:
-    return _STATE.pack(TREE_LOCKS, ino)
-
-
 def token(token_id: str) -> bytes:
     return TOKENS + token_id.encode()
 
@@ -383,10 +346,6 @@ def bucket_of(link_key: bytes) -> str:
     return link_key[len(BUCKET_LINKS) :].decode()
 
 
-def bucket_settings(ino: InodeId) -> bytes:
-    return _STATE.pack(BUCKET_SETTINGS, ino)
-
-
 def volume(definitions: str, name: str) -> bytes:
     """Return a volume's key. Its definitions directory is hashed, because a path may be longer than a key."""
     return VOLUMES + blake2b(definitions.encode(), digest_size=16).digest() + name.encode()
@@ -400,28 +359,8 @@ def volume_use(definitions: str, name: str, generation: int) -> bytes:
     return volume_uses(definitions, name) + _NUMBER.pack(generation)
 
 
-def export(ino: InodeId) -> bytes:
-    return _ID.pack(EXPORTS, ino)
-
-
 def export_of(export_key: bytes) -> InodeId:
     return InodeId(_ID.unpack(export_key)[1])
-
-
-def project(ino: InodeId) -> bytes:
-    return _STATE.pack(PROJECTS, ino)
-
-
-def shared(ino: InodeId) -> bytes:
-    return _STATE.pack(SHARED, ino)
-
-
-def deleted_project(ino: InodeId) -> bytes:
-    return _STATE.pack(DELETED_PROJECTS, ino)
-
-
-def grants(project_id: InodeId) -> bytes:
-    return _STATE.pack(GRANTS, project_id)
 
 
 def grant(project_id: InodeId, session_id: str) -> bytes:
@@ -431,14 +370,6 @@ def grant(project_id: InodeId, session_id: str) -> bytes:
 def grant_of(grant_key: bytes) -> tuple[InodeId, str]:
     """Return the project and the session id in a `jg` key."""
     return InodeId(_STATE.unpack_from(grant_key)[1]), grant_key[_STATE.size :].decode()
-
-
-def phase(project_id: InodeId) -> bytes:
-    return _STATE.pack(CHANGING, project_id)
-
-
-def unmarked(project_id: InodeId, directory: InodeId) -> bytes:
-    return _STATE2.pack(CHANGING, project_id, directory)
 
 
 def snapshot(slot: int) -> bytes:
@@ -453,18 +384,6 @@ def snapshot_names(label: bytes) -> bytes:
     return SNAPSHOT_NAMES + label + b"\0"
 
 
-def schedule(directory: InodeId) -> bytes:
-    return _STATE.pack(SCHEDULES, directory)
-
-
-def hole(shadow: InodeId, end: int) -> bytes:
-    return _ID2.pack(HOLES, shadow, end)
-
-
-def holes(shadow: InodeId) -> bytes:
-    return _ID.pack(HOLES, shadow)
-
-
 def unfreed(generation: int) -> bytes:
     return UNFREED + _NUMBER.pack(generation)
 
@@ -476,34 +395,6 @@ def purged(shadow: InodeId) -> bytes:
 def owner(key: bytes) -> int:
     """Return the first id in a key: the inode for `e` and `x`, the block for `r`, the datanode number for `h`."""
     return int(_ID.unpack_from(key)[1])
-
-
-def garbage(block_id: BlockId) -> bytes:
-    return _STATE.pack(GARBAGE, block_id)
-
-
-def sparse(block_id: BlockId) -> bytes:
-    return _STATE.pack(SPARSE, block_id)
-
-
-def detached(ino: InodeId) -> bytes:
-    return _STATE.pack(DETACHED, ino)
-
-
-def orphan(ino: InodeId) -> bytes:
-    return _STATE.pack(ORPHANS, ino)
-
-
-def upload(ino: InodeId) -> bytes:
-    return _STATE.pack(UPLOADS, ino)
-
-
-def recopied(ino: InodeId) -> bytes:
-    return _STATE.pack(RECOPIED, ino)
-
-
-def immutable(ino: InodeId) -> bytes:
-    return _STATE.pack(IMMUTABLES, ino)
 
 
 def state_id(state_key: bytes) -> int:

@@ -185,18 +185,16 @@ def find_attr(txn: ReadTxn, ino: InodeId) -> Attr | None:
 
 def get_attr(txn: ReadTxn, ino: InodeId) -> Attr:
     """Return an inode's attributes. Raises NotFound."""
-    attr = find_attr(txn, ino)
-    if attr is None:
+    if (data := txn.get(keys.inode(ino))) is None:
         raise NotFound
-    return attr
+    return decode_attr(data)
 
 
 def named_attr(txn: ReadTxn, ino: InodeId) -> Attr:
     """Return the attributes of an inode that a directory entry refers to. Raises DamagedMetadata if it is missing."""
-    attr = find_attr(txn, ino)
-    if attr is None:
+    if (data := txn.get(keys.inode(ino))) is None:
         raise DamagedMetadata(f"a directory entry refers to inode {ino}, which is missing")
-    return attr
+    return decode_attr(data)
 
 
 def get_directory(txn: ReadTxn, ino: InodeId) -> Attr:
@@ -370,10 +368,9 @@ def find_block(txn: ReadTxn, block: BlockId) -> BlockRecord | None:
 
 def used_block(txn: ReadTxn, block: BlockId) -> BlockRecord:
     """Return the record of a block that an extent refers to. Raises DamagedMetadata if it is missing."""
-    record = find_block(txn, block)
-    if record is None:
+    if (data := txn.get(keys.block(block))) is None:
         raise DamagedMetadata(f"block {block:016x} is in use, but its record is missing")
-    return record
+    return decode_block(data)
 
 
 def scan_blocks(txn: ReadTxn, after: int = -1, last: int = keys.MAX_ID) -> Iterator[tuple[BlockId, BlockRecord]]:
