@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 from dfslib.cli import interruption
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.invocation import Invocation, describe
+from dfslib.cli.mount_again import mount_again, successor_of
 from dfslib.cli.mount_arguments import configure
 from dfslib.cli.parsers import Parser
 from dfslib.cli.root_key import token_from_environment
@@ -26,7 +27,7 @@ from dfslib.config import ConfigError, load
 from dfslib.errors import DfsError
 from dfslib.model import ID_MAX
 from dfslib.mount.fuse.mount_options import KERNEL_OPTIONS, MS_RDONLY, flags_of, is_ignored
-from dfslib.mount.process.lifecycle import run_mount
+from dfslib.mount.process.lifecycle import SuccessorOf, run_mount
 from dfslib.mount.process.mounts import MountSettings
 from dfslib.runtime import held_signals
 from dfslib.runtime.local_sockets import folders_of_mount
@@ -81,9 +82,11 @@ def serve(args: argparse.Namespace, settings: MountSettings, invocation: Invocat
         invocation.complain(f"cannot open the log: {describe(error)}")
         return
     if args.foreground:
-        _mount(settings, args.export, lambda: None, invocation.complain)
-    else:
-        _in_background(settings, args.export, invocation)
+        _mount(settings, args.export, None, lambda: None, invocation.complain)
+    elif args.replace:
+        mount_again(args, settings, partial(_in_background, args.export))
+    elif failure := _in_background(args.export, settings, successor_of(args, settings)):
+        invocation.complain(failure)
 
 
 def parse_settings(args: argparse.Namespace) -> MountSettings:
@@ -216,14 +219,14 @@ def _url(host: str, port: int) -> str:
     return server_url(host, port)
 
 
-def _in_background(settings: MountSettings, exports: Sequence[Folder], invocation: Invocation) -> None:
-    """Fork a child to serve the mount, and return when it reports that the mount is ready or has failed."""
+def _in_background(exports: Sequence[Folder], settings: MountSettings, successor: SuccessorOf) -> str | None:
+    """Fork a child to serve the mount. Return None when it reports that the mount is ready, or else its error."""
     reading, writing = os.pipe()
     held_signals.hold()  # until parent and child are each ready to clean up
     child = os.fork()
     if not child:
         os.close(reading)
-        _serve_for(settings, exports, writing)
+        _serve_for(settings, exports, successor, writing)
     os.close(writing)
     try:
         held_signals.release()
@@ -232,15 +235,14 @@ def _in_background(settings: MountSettings, exports: Sequence[Folder], invocatio
     except BaseException:
         os.kill(child, signal.SIGTERM)  # otherwise the mount would still appear after Ctrl-C
         raise
-    if reply != _DONE:
-        os.waitpid(child, 0)
-        invocation.complain(
-            reply.decode("utf-8", "replace").strip()
-            or "the mount process exited without reporting an error: check its log"
-        )
+    if reply == _DONE:
+        return None
+    os.waitpid(child, 0)
+    text = reply.decode("utf-8", "replace").strip()
+    return text or "the mount process exited without reporting an error: check its log"
 
 
-def _serve_for(settings: MountSettings, exports: Sequence[Folder], writing: int) -> NoReturn:
+def _serve_for(settings: MountSettings, exports: Sequence[Folder], successor: SuccessorOf, writing: int) -> NoReturn:
     """Serve the mount in the forked child, and write the result of mounting to the pipe `writing`."""
     replied = False
 
@@ -259,7 +261,8 @@ def _serve_for(settings: MountSettings, exports: Sequence[Folder], writing: int)
     try:
         held_signals.release()
         os.setsid()
-        status = 0 if _mount(settings, exports, ready, lambda text: report(text.encode("utf-8", "replace"))) else 1
+        if _mount(settings, exports, successor, ready, lambda text: report(text.encode("utf-8", "replace"))):
+            status = 0
     except Exception:
         log.exception("mount failed")
     finally:
@@ -275,13 +278,17 @@ def _detach_from_terminal() -> None:
 
 
 def _mount(
-    settings: MountSettings, exports: Sequence[Folder], ready: Callable[[], None], complain: Callable[[str], None]
+    settings: MountSettings,
+    exports: Sequence[Folder],
+    successor: SuccessorOf | None,
+    ready: Callable[[], None],
+    complain: Callable[[str], None],
 ) -> bool:
     """Serve the mount and `exports` until it is unmounted. Return whether it ended without errors."""
     interruption.restore_default_handlers()
     try:
         with _exporting(exports, settings.url):
-            is_written = run_mount(settings, ready)
+            is_written = run_mount(settings, ready, successor)
         if is_written:
             return True
         complain("some written data could not be stored on the datanodes before unmounting")

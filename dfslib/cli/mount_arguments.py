@@ -54,6 +54,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--log", metavar="FILE", type=local_path, help="log to FILE (default: syslog, if available)")
     parser.add_argument("--data-dir", type=local_path, help=argparse.SUPPRESS)
+    parser.add_argument("--replace", nargs=3, help=argparse.SUPPRESS)
     parser.add_argument("--source", default="", help=argparse.SUPPRESS)
     parser.add_argument("--subdir", default="/", help=argparse.SUPPRESS)
     parser.add_argument(

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
+
+_CRASH_LOOP_S: Final = 60.0
+"""A process that crashes sooner than this after its start is in a crash loop. It is also the longest delay."""
 
 
 class Backoff:
@@ -25,3 +29,8 @@ class Backoff:
     def reset(self) -> None:
         """Start again from the shortest delay, after a success."""
         self._next_s = self._first_s
+
+
+def crash_delay_s(last_delay_s: float, uptime_s: float) -> float:
+    """Return how long to wait before restarting a process that has crashed, given the wait before its last start."""
+    return 0.0 if uptime_s >= _CRASH_LOOP_S else min(max(1.0, 2 * last_delay_s), _CRASH_LOOP_S)

@@ -59,12 +59,14 @@ class Mounted(NamedTuple):
     - `descriptor`: its root, opened with O_PATH. It refers to this mount whatever happens to the path.
     - `mount_id`, `device`: as in mountinfo; see proc(5).
     - `owner`: the only uid and gid that may use it, or None with `allow_other`.
+    - `options`: those of the mount and of its superblock, as in mountinfo.
     """
 
     descriptor: int
     mount_id: int
     device: str
     owner: tuple[int, int] | None
+    options: frozenset[str]
 
     def life(self, answer_s: float = _PROBE_TIMEOUT_S) -> Life:
         """Probe the mount. Blocks for up to `answer_s` seconds."""
@@ -154,7 +156,8 @@ def _find(descriptor: int) -> Mounted | None:
         fields = line.split(" ")
         kind, _, options = fields[fields.index("-") + 1 :]
         if int(fields[0]) == wanted and kind == FSTYPE and _unescaped(fields[4]) in places:
-            return Mounted(descriptor, wanted, fields[2], _owner(options.split(",")))
+            words = f"{fields[5]},{options}".split(",")
+            return Mounted(descriptor, wanted, fields[2], _owner(words), frozenset(words))
     return None
 
 

@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 
 import aiohttp
 
+from dfslib.errors import Unavailable
 from dfslib.runtime.clocks import Clock
 from dfslib.volumes.processes import Process, find_process, process_ids
 
@@ -43,16 +44,30 @@ async def ping(socket: Path) -> Ping:
 async def _get(socket: Path, route: str, timeout_s: float) -> tuple[Ping, bytes]:
     """Return the outcome of a request, and the body of its answer."""
     try:
-        async with (
-            asyncio.timeout(timeout_s),
-            aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(socket))) as session,
-            session.get(f"http://docker{route}", allow_redirects=False) as answer,
-        ):
-            return Ping.ANSWERED, await answer.read()
+        return Ping.ANSWERED, (await _request(socket, "GET", route, timeout_s))[1]
     except TimeoutError:
         return Ping.SILENT, b""
     except (OSError, aiohttp.ClientError):
         return Ping.ABSENT, b""
+
+
+async def call_engine(socket: Path, method: str, route: str, timeout_s: float) -> tuple[int, bytes]:
+    """Send a request if an engine is running, and return the status and body of its answer. Raises Unavailable."""
+    if not await asyncio.to_thread(_find_engines):
+        raise Unavailable("the Docker engine is not running")
+    try:
+        return await _request(socket, method, route, timeout_s)
+    except (OSError, aiohttp.ClientError) as error:
+        raise Unavailable(f"the Docker engine at {socket} does not answer") from error
+
+
+async def _request(socket: Path, method: str, route: str, timeout_s: float) -> tuple[int, bytes]:
+    async with (
+        asyncio.timeout(timeout_s),
+        aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(socket))) as session,
+        session.request(method, f"http://docker{route}", allow_redirects=False) as answer,
+    ):
+        return answer.status, await answer.read()
 
 
 class Introduction:

@@ -3,7 +3,7 @@
     known.json                 the volumes that this host has seen
     lost+found/NAME/PROCESS-N  the unflushed data of a fenced mount whose token cannot store it in the cluster
     mount.log                  the log of the mount processes
-    processes/PROCESS          the socket of each mount process, named by a random id
+    processes/PROCESS          the socket of each mount process, named by a random id, and touched every second
     volumes/NAME/PROCESS-N     a mount point
 
 No mount point is used twice, and each is removed when it is unmounted. So a container that starts late fails, and does
@@ -13,6 +13,7 @@ not write to the host's disk.
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -58,6 +59,20 @@ class Folder(NamedTuple):
     def processes(self) -> set[str]:
         """Return the ids of the mount processes that have a socket. Some may be dead."""
         return {path.name for path in _entries(self.sockets)}
+
+    def touch_socket(self, process: str) -> None:
+        """Record that a mount process is running. Blocks."""
+        with contextlib.suppress(OSError):  # the record then shows an earlier time, which is still true
+            os.utime(self.sockets / process)
+
+    def take_socket(self, process: str) -> int | None:
+        """Remove a dead process's socket. Return when it was last touched, or None if it is already gone."""
+        try:
+            touched_ns = (self.sockets / process).stat().st_mtime_ns
+            (self.sockets / process).unlink()
+        except FileNotFoundError:
+            return None
+        return touched_ns
 
     def forget(self, name: str) -> None:
         """Remove the empty directory of a removed volume."""

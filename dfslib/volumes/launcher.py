@@ -8,6 +8,7 @@ import logging
 import socket
 import subprocess
 from collections.abc import Sequence
+from pathlib import Path
 from random import Random
 
 import msgspec
@@ -15,9 +16,11 @@ import msgspec
 from dfslib.errors import Unavailable, from_code
 from dfslib.runtime.local_sockets import short_path
 from dfslib.runtime.logs import event
+from dfslib.runtime.mount_table import is_mounted
 from dfslib.volumes.containers import kill_users
 from dfslib.volumes.control import Reply, Request
 from dfslib.volumes.folder import PROCESS_ID_BYTES, Folder, remove_mountpoint
+from dfslib.volumes.restarts import Restarts
 
 log = logging.getLogger("dfs.volumes")
 
@@ -25,9 +28,10 @@ log = logging.getLogger("dfs.volumes")
 class Launcher:
     """`command`, followed by an id, runs a mount process."""
 
-    def __init__(self, folder: Folder, command: Sequence[str], chance: Random) -> None:
+    def __init__(self, folder: Folder, command: Sequence[str], restarts: Restarts, chance: Random) -> None:
         self._folder = folder
         self._command = command
+        self._restarts = restarts
         self._chance = chance
         self._own: str | None = None
         self._children: list[subprocess.Popen[bytes]] = []
@@ -61,17 +65,29 @@ class Launcher:
         return reply
 
     async def clean_up(self) -> None:
-        """Remove what dead mount processes have left. Their containers are killed, because no call of theirs works."""
+        """Remove what dead mount processes have left, and restart their containers."""
         self._children = [child for child in self._children if child.poll() is None]
+        dead: dict[Path, int | None] = {}
         for process in self._folder.processes() | set(self._folder.mountpoints()):
             if not self._is_dead(process):
                 continue
             self.retire(process)
-            (self._folder.sockets / process).unlink(missing_ok=True)
-            for path in self._folder.mountpoints().get(process, []):
-                if await kill_users(path):  # otherwise the next round checks that they are gone
-                    log.warning(event("removing a mount whose process has died", mountpoint=path))
-                    await asyncio.to_thread(remove_mountpoint, path)
+            paths = self._folder.mountpoints().get(process, [])
+            alive_ns = self._folder.take_socket(process)
+            if paths and alive_ns is not None:
+                volumes = ",".join(sorted({path.parent.name for path in paths}))
+                log.error(event("a mount process has died", id=process, volumes=volumes, log=self._folder.log))
+            dead |= dict.fromkeys(paths, alive_ns)
+        for result in await asyncio.gather(*(self._remove(*one) for one in dead.items()), return_exceptions=True):
+            if result is not None:
+                raise result
+
+    async def _remove(self, path: Path, alive_ns: int | None) -> None:
+        if is_mounted(path):  # after a reboot only the directory is left
+            await self._restarts.begin(path, alive_ns)
+        if await kill_users(path):  # otherwise the next round checks that they are gone
+            log.warning(event("removing a mount whose process has died", mountpoint=path))
+            await asyncio.to_thread(remove_mountpoint, path)
 
     def _start(self) -> str:
         """Start a mount process. Its socket listens from now on, so requests simply wait until it has started."""

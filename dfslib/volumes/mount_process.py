@@ -58,6 +58,8 @@ async def _run(listener: socket.socket, folder: Folder, process: str, defaults: 
             while not (attachments.is_idle and draining.is_set()):
                 await asyncio.sleep(CHECK_EVERY_S)
                 engine.observe()
+                if not attachments.is_idle:
+                    await asyncio.to_thread(folder.touch_socket, process)
                 if plugin is None or not plugin.is_running():
                     draining.set()
         finally:

@@ -24,6 +24,7 @@ from dfslib.volumes.folder import Folder
 from dfslib.volumes.known import KnownVolumes
 from dfslib.volumes.launcher import Launcher
 from dfslib.volumes.migration import Migration
+from dfslib.volumes.restarts import Restarts
 
 log = logging.getLogger("dfs.volumes")
 
@@ -52,9 +53,9 @@ async def _serve(settings: PluginSettings) -> None:
     known = KnownVolumes(folder.known, SYSTEM.disk)
     migration = Migration(folder.path, socket.gethostname(), cluster, known)
     catalog = Catalog(cluster, known, migration.finish)
-    launcher = Launcher(folder, settings.command, SYSTEM.chance)
-    driver = Driver(folder, catalog, launcher, settings.engine_socket, SYSTEM.clock)
     jobs, tasks = Jobs(), Tasks()
+    launcher = Launcher(folder, settings.command, Restarts(settings.engine_socket, SYSTEM.clock, tasks), SYSTEM.chance)
+    driver = Driver(folder, catalog, launcher, settings.engine_socket, SYSTEM.clock)
     jobs.add("refresh the known volumes", catalog.refresh, REFRESH_EVERY_S)
     jobs.add("clean up after dead mount processes", launcher.clean_up, _CHECK_EVERY_S)
     jobs.add("introduce the plugin to Docker", Introduction(settings.engine_socket).run_once, _CHECK_EVERY_S)

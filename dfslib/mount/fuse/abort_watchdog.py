@@ -9,7 +9,6 @@ its connections. This does not help if both are killed at once, as with a whole 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import logging
 import os
 import socket
@@ -18,6 +17,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from dfslib.mount.fuse.libc import system_call
 from dfslib.runtime.logs import event
 from dfslib.runtime.mount_table import mounted
 
@@ -139,19 +139,9 @@ def open_abort(mountpoint: Path) -> int | None:
 
 def _mount_detached() -> int:
     """Create a detached mount of fusectl and return a descriptor of its root. Raises OSError."""
-    context = _system_call(_FSOPEN, b"fusectl", _CLOEXEC)
+    context = system_call(_FSOPEN, b"fusectl", _CLOEXEC)
     try:
-        _system_call(_FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
-        return _system_call(_FSMOUNT, context, _CLOEXEC, 0)
+        system_call(_FSCONFIG, context, _FSCONFIG_CMD_CREATE, None, None, 0)
+        return system_call(_FSMOUNT, context, _CLOEXEC, 0)
     finally:
         os.close(context)
-
-
-def _system_call(number: int, *arguments: int | bytes | None) -> int:
-    libc = ctypes.CDLL(None, use_errno=True)
-    words = [ctypes.c_long(word) if isinstance(word, int) else ctypes.c_char_p(word) for word in arguments]
-    result = int(libc.syscall(ctypes.c_long(number), *words))
-    if result < 0:
-        code = ctypes.get_errno()
-        raise OSError(code, os.strerror(code))
-    return result

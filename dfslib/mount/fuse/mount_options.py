@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 MS_RDONLY: Final = 1
@@ -43,6 +43,10 @@ KERNEL_OPTIONS: Final = {
 }
 """For each option, the flags that it sets and the flags that it clears."""
 
+_OPPOSITES: Final = {
+    "ro": "rw", "nosuid": "suid", "nodev": "dev", "noexec": "exec", "sync": "async", "noatime": "atime",
+    "nodiratime": "diratime",
+}  # fmt: skip
 _DEFAULTS: Final = frozenset({"atime", "diratime", "relatime", "norelatime", "nostrictatime"})
 
 IGNORED: Final = frozenset(
@@ -62,6 +66,16 @@ def is_ignored(option: str) -> bool:
 def for_fusermount(options: Iterable[str]) -> list[str]:
     """Return the options that fusermount3 and libfuse accept. The others only restate the kernel's defaults."""
     return [option for option in options if option not in _DEFAULTS]
+
+
+def changes_to(options: Iterable[str], shown: Collection[str]) -> list[str]:
+    """Return the options to append to `options` to get a mount that mountinfo lists with `shown`, after a remount."""
+    flags = flags_of(options)
+    return [
+        on if on in shown else off
+        for on, off in _OPPOSITES.items()
+        if (on in shown) != bool(flags & KERNEL_OPTIONS[on][0])
+    ]
 
 
 def flags_of(options: Iterable[str], flags: int = DEFAULT) -> int:

@@ -29,14 +29,21 @@ from dfslib.errors import (
     Unavailable,
 )
 from dfslib.model import ROOT, InodeId
+from dfslib.mount.fuse.libc import system_call
 from dfslib.mount.fuse.mount_options import MS_REMOUNT, flags_of, for_fusermount
 from dfslib.runtime.logs import event
-from dfslib.runtime.mount_table import FSTYPE, Life, Mounted, mounted
+from dfslib.runtime.mount_table import FSTYPE, Life, Mounted, device_at, mounted
 
 log = logging.getLogger("dfs.mount")
 
 _DEVICE: Final = "/dev/fuse"
 _MNT_DETACH: Final = 2
+_OPEN_TREE: Final = 428
+_MOVE_MOUNT: Final = 429
+_AT_FDCWD: Final = -100
+_OPEN_TREE_CLONE: Final = 1
+_MOVE_BENEATH: Final = 0x4 | 0x10 | 0x200
+"""MOVE_MOUNT_F_EMPTY_PATH, MOVE_MOUNT_T_SYMLINKS and MOVE_MOUNT_BENEATH."""
 _FUSERMOUNT_S: Final = 30
 _LOCK_TIMEOUT_S: Final = 60.0
 """Longer than the 10 s allowed for probing an unresponsive mount plus the 30 s allowed for fusermount3."""
@@ -61,6 +68,7 @@ class MountOptions(NamedTuple):
     - `inodes_max`: the kernel is asked to forget the oldest inodes beyond this number.
     - `root`: the directory to mount.
     - `is_hard`: repeat calls that fail because of an outage, without a time limit.
+    - `replaces`: the device number of the dead mount that this one replaces.
     """
 
     source: str
@@ -71,6 +79,7 @@ class MountOptions(NamedTuple):
     inodes_max: int | None = None
     root: InodeId = ROOT
     is_hard: bool = False
+    replaces: str | None = None
 
 
 async def attach(mountpoint: Path, options: MountOptions) -> int:
@@ -80,6 +89,9 @@ async def attach(mountpoint: Path, options: MountOptions) -> int:
     """
 
     def check_and_mount() -> int:
+        check_replaced(mountpoint, options.replaces)
+        if options.replaces is not None and os.geteuid() == 0 and (device := _swap(mountpoint, options)) is not None:
+            return device
         check_mountpoint(mountpoint)
         return mount(mountpoint, options)
 
@@ -137,6 +149,41 @@ def check_mountpoint(mountpoint: Path) -> None:
         raise InputOutput(error.strerror or str(error), str(mountpoint)) from error
     if not is_directory:
         raise NotADirectory("the mount point is not a directory", str(mountpoint))
+
+
+def check_replaced(mountpoint: Path, device: str | None) -> None:
+    """Raise NotFound if a `device` is given, and is no longer mounted at `mountpoint`."""
+    if device is not None and device_at(mountpoint) != device:
+        raise NotFound("the dead mount has been unmounted", str(mountpoint))
+
+
+def _swap(mountpoint: Path, options: MountOptions) -> int | None:
+    """Replace a dead mount without ever uncovering the directory, to which a program that retries would write.
+
+    mount(2) can only mount on top, so the new mount is then moved beneath the dead one. Return its descriptor, or None
+    if the kernel cannot do that, as before Linux 6.5. Raises the errors of `mount`.
+    """
+    path = os.fsencode(mountpoint)
+    with mounted(mountpoint) as dead, contextlib.ExitStack() as undo:
+        if dead is None or dead.life() is not Life.DEAD:
+            return None
+        device = mount(mountpoint, options)
+        undo.callback(os.close, device)
+        try:
+            try:
+                copy = system_call(_OPEN_TREE, _AT_FDCWD, path, _OPEN_TREE_CLONE | os.O_CLOEXEC)
+            finally:
+                _umount2(str(mountpoint), _MNT_DETACH)
+            try:
+                system_call(_MOVE_MOUNT, copy, b"", _AT_FDCWD, path, _MOVE_BENEATH)
+            finally:
+                os.close(copy)
+        except OSError as error:
+            log.info(event("cannot mount beneath the dead mount: unmounting it first", reason=error))
+            return None
+        _umount2(dead.path(), _MNT_DETACH)
+        undo.pop_all()
+        return device
 
 
 def remove_dead_mounts(mountpoint: Path) -> None:

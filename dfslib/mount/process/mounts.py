@@ -24,7 +24,7 @@ from dfslib.mount.exports.tree import TreeWithExports
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog
 from dfslib.mount.fuse.linux_binding import LinuxBinding
 from dfslib.mount.fuse.mount_options import MS_NOATIME, flags_of, for_fusermount
-from dfslib.mount.fuse.mounting import MountOptions
+from dfslib.mount.fuse.mounting import MountOptions, check_replaced, remove_dead_mounts
 from dfslib.mount.fuse.requests import Owners
 from dfslib.mount.process.watchdog import Watchdog
 from dfslib.mount.vfs import VFS, SharedResources
@@ -57,6 +57,7 @@ class MountSettings(NamedTuple):
     - `ca`: the value for DFS_TLS_CA.
     - `max_fuse_minor`: the value of DFS_FUSE_MINOR.
     - `handles`: support file handles. A subdirectory never does, because a handle does not say where its file is.
+    - `replaces`: the device number of a dead mount. Nothing is mounted unless that is still at the mount point.
 
     The timeout, `lost_found` and the write-back settings are described in vfs/options.py.
     """
@@ -84,6 +85,7 @@ class MountSettings(NamedTuple):
     volume: str = ""
     definitions: str = DEFINITIONS
     lost_found: Path | None = None
+    replaces: str | None = None
 
 
 def default_binding() -> str:
@@ -289,6 +291,9 @@ class Mount:
             else:
                 from dfslib.mount.fuse import fusepy_binding  # imported on demand: only this binding needs libfuse
 
+                if settings.replaces is not None:
+                    await asyncio.to_thread(check_replaced, settings.mountpoint, settings.replaces)
+                    await asyncio.to_thread(remove_dead_mounts, settings.mountpoint)
                 await fusepy_binding.serve(
                     tree, settings.mountpoint, binding_name, _fusepy_options(settings), self._ready.set, SYSTEM.executor
                 )
@@ -305,7 +310,7 @@ class Mount:
         options = MountOptions(
             settings.source or settings.url, settings.kernel_options, settings.allow_other, settings.max_fuse_minor,
             handles=settings.handles and root == ROOT, inodes_max=max(NAMES_MIN, settings.names), root=root,
-            is_hard=settings.timeout_s == math.inf,
+            is_hard=settings.timeout_s == math.inf, replaces=settings.replaces,
         )  # fmt: skip
         owners = Owners(settings.uid, settings.gid)
         self._binding = LinuxBinding(tree, settings.mountpoint, options, owners, SYSTEM.executor)

@@ -1,8 +1,9 @@
-"""Reports the death of a mount's process to the namenode, so that nobody waits for its leases and locks.
+"""Acts when a mount's process dies: reports that to the namenode, so that nobody waits for its leases and locks, and
+starts the successor of a background mount.
 
-A shell reads a pipe from the process, which writes a line whenever its sessions change: the URL, id and token of each.
-The pipe ends with the process. The shell then runs this module with the last line on its standard input. So an idle
-watchdog costs a shell and not an interpreter, and the tokens are on no command line.
+A shell reads a pipe from the process, which writes a line of `_Orders` whenever they change. The pipe ends with the
+process. The shell then runs this module with the last line on its standard input. So an idle watchdog costs a shell and
+not an interpreter, and the tokens are on no command line.
 """
 
 from __future__ import annotations
@@ -11,12 +12,14 @@ import asyncio
 import json
 import logging
 import os
+import signal
 import subprocess
 import sys
 from contextlib import suppress
 from typing import Final
 
 import aiohttp
+import msgspec
 
 from dfslib.errors import DfsError, Stale
 from dfslib.peer.session.dialer import CONNECT_TIMEOUT_S, Dialer
@@ -41,11 +44,26 @@ _ATTEMPTS: Final = 5
 """One a second, which outlasts a failover. After that the session ends when its grace time does."""
 
 
+class Successor(msgspec.Struct, frozen=True):
+    """The command that replaces this process if it dies, and the directory to run it in."""
+
+    command: list[str]
+    directory: str
+
+
+class _Orders(msgspec.Struct):
+    """`sessions` has the URL, id and token of each session."""
+
+    sessions: list[tuple[str, str, str]]
+    successor: Successor | None
+
+
 class Watchdog:
     """Runs one watchdog shell for all mounts of this process."""
 
     def __init__(self) -> None:
         self._sessions: dict[object, tuple[str, str, str]] = {}
+        self._successor: Successor | None = None
         self._process: subprocess.Popen[bytes] | None = None
         try:
             self._process = subprocess.Popen(
@@ -67,10 +85,15 @@ class Watchdog:
         if self._sessions.pop(mount, None) is not None:
             self._write()
 
+    def set_successor(self, successor: Successor | None) -> None:
+        if self._successor != successor:
+            self._successor = successor
+            self._write()
+
     def _write(self) -> None:
         if self._process is None:
             return
-        line = json.dumps(list(self._sessions.values()))
+        line = json.dumps(msgspec.to_builtins(_Orders(list(self._sessions.values()), self._successor)))
         assert self._process.stdin is not None
         try:
             os.write(self._process.stdin.fileno(), f"{line}\n".encode())
@@ -111,9 +134,26 @@ async def _greet(dialing: Dialer, url: str, session: str) -> bool:
     return isinstance(refusal, Failure) and refusal.error == Stale.code
 
 
-async def _report_all(sessions: list[list[str]]) -> bool:
+async def _report_all(sessions: list[tuple[str, str, str]]) -> bool:
     return all(await asyncio.gather(*(report_death(*one) for one in sessions)))
 
 
+def _become(successor: Successor) -> None:
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_DFL)  # the shell ignores them, and that is inherited
+    with suppress(OSError):  # it matters only for relative paths in variables
+        os.chdir(successor.directory)
+    os.execv(successor.command[0], successor.command)
+
+
+def _carry_out(orders: _Orders) -> bool:
+    try:
+        return asyncio.run(_report_all(orders.sessions))
+    finally:
+        if orders.successor is not None:
+            _become(orders.successor)
+
+
 if __name__ == "__main__":
-    sys.exit(0 if asyncio.run(_report_all(json.loads(sys.stdin.readline()))) else 1)
+    # msgspec's own JSON has no place for the surrogates that stand for bytes of a path that are not UTF-8.
+    sys.exit(0 if _carry_out(msgspec.convert(json.loads(sys.stdin.readline()), _Orders)) else 1)

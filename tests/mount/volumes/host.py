@@ -188,6 +188,7 @@ class Container:
     def __init__(self, process, cgroup, target):
         self.process = process
         self._cgroup = cgroup
+        self.id = cgroup.name.removeprefix("docker-").removesuffix(".scope")
         self.data = Path(f"/proc/{process.pid}/root{target}")
 
     @property
