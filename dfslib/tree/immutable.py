@@ -37,10 +37,8 @@ def with_immutable(txn: Txn, attr: Attr, *, immutable: bool) -> Attr:
 
 def clears_immutable(txn: Txn) -> bool:
     """Return whether the transaction has removed the flag from a file, by whichever operation."""
-    return any(
-        value is None and key.startswith(keys.IMMUTABLES) and txn.before(key) is not None
-        for key, value in txn.writes.items()
-    )
+    deleted = (key for key, value in txn.writes.items() if value is None and key.startswith(keys.IMMUTABLES))
+    return any(txn.before(key) is not None for key in deleted)
 
 
 def require_none_below(txn: Txn, directory: InodeId) -> None:

@@ -44,6 +44,7 @@ from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.tree.uploads import Upload
 from dfslib.wire import objects as wire
 from dfslib.wire import webdav
+from dfslib.wire.conditions import NO_CONDITIONS
 from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, ForClient, Result, encode
 
 _FOUND_BYTES: Final = 2 << 20
@@ -168,7 +169,7 @@ class GatewayCalls:
         guard, who = call.guard, context.who
         is_dav = call.name.is_from_root or isinstance(call, webdav.DavCall)
         locks = Locks(self._dav.locker, who.token, guard.tokens) if is_dav else None
-        if guard.clauses or any(value is not None for value in guard.conditions):
+        if guard.clauses or guard.conditions != NO_CONDITIONS:
             target = place_of(call.name, literal.any_entry).target
             context = replace(
                 context, holding=Preconditions(target, guard.conditions, who, guard.clauses, locks).holding

@@ -100,8 +100,7 @@ class FileService:
 
         The body is not read if the change is certain to fail, and Exported is raised only before it is read.
         """
-        check = partial(self.service.look, FindWritable(operation.place, operation), context)
-        found = self.service.unless_done(context, check)
+        found = self.service.look_unless_done(FindWritable(operation.place, operation), context)
         if isinstance(found, Remembered):
             with suppress(NotFound, IsADirectory, NotADirectory, InvalidArgument):  # the target has changed since
                 self.service.look(FindWritable(operation.place, operation), Context(who=context.who))

@@ -355,16 +355,15 @@ class Service:
         with suppress(NoSpace, InputOutput):  # errors of other requests in the same commit, raised only after the wait
             await self._engine.transact(lambda _: None)
 
-    def unless_done(self, context: Context, check: Callable[[], T]) -> T | Remembered:
-        """Return the stored result if the request was already applied, and otherwise the result of `check`.
+    def look_unless_done(self, query: Query[T], context: Context) -> T | Remembered:
+        """Return the stored result if the request was already applied, and otherwise the answer to `query`.
 
         Use this to validate a request before its body is read.
         """
-        if (before := self.remembered(context)) is not None:
-            return before
-        try:
-            return check()
-        except DfsError:
-            if (before := self.remembered(context)) is not None:  # a concurrent attempt has just applied it
-                return before
-            raise
+        return self.unless_done(context, partial(self._answer, query, context))
+
+    def unless_done(self, context: Context, check: Callable[[ReadTxn], T]) -> T | Remembered:
+        """Like `look_unless_done`, for any function. One snapshot serves both, so no other attempt can come between."""
+        if (identity := context.identity) is None:
+            return self._engine.read(check)
+        return self._engine.read(lambda txn: find_remembered(txn, identity) or check(txn))

@@ -129,9 +129,11 @@ class Files:
         writing = Writing(service, contexts, self.sessions, writer, packer, deferral, blocks.unsynced, trust.sending)
         uploads = Uploads(engine, context.ports.clock, chance)
 
+        is_one_disk_enough = context.relies_on_own_disk and settings["DFS_MIN_REPLICAS"] is None
+        needs_standby = not (context.works_without_datanodes or is_one_disk_enough)
+
         def is_log_enough() -> bool:
-            is_one_disk_enough = context.relies_on_own_disk and context.settings["DFS_MIN_REPLICAS"] is None
-            return context.works_without_datanodes or is_one_disk_enough or durability.standby.node is not None
+            return not needs_standby or durability.standby.node is not None
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
         bodies = BodyStore(service, writer, Receiver(writer, packer), deferral, room, is_log_enough)

@@ -143,7 +143,7 @@ class VolumeRoutes:
             raise InvalidArgument("a volume's snapshots are deleted only with its directory: add the option data")
         operation, context = changes.RemoveVolume(request.name, request.who, data, snapshots), request.once
         if operation.data:  # checked first, because a recall would wait for a holder that is down
-            volume = self._service.unless_done(context, partial(self._engine.read, operation.check))
+            volume = self._service.unless_done(context, operation.check)
             if isinstance(volume, Volume):
                 await self._open(request, volume.subdir)
                 context = replace(context, prepare=partial(self._undo.before_delete, context, place_of(volume.subdir)))

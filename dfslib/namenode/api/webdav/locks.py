@@ -170,7 +170,7 @@ class Locker:
         except TimeoutError:
             raise Unavailable("the namenode has just started, and mounts are reclaiming their locks") from None
         place = place_of(call.name, existing_resource)
-        lock = self._service.unless_done(context, lambda: self._service.look(_Grantable(place, locks, call), context))
+        lock = self._service.look_unless_done(_Grantable(place, locks, call), context)
         if isinstance(lock, Remembered):
             await self._service.until_replicated()
             return lock.done

@@ -133,7 +133,7 @@ class ChangeRoutes:
         name, flags = params.required("name"), (params.flag("create"), params.flag("replace"))
 
         async def in_tree() -> Done:
-            service.unless_done(context, partial(service.look, GetAttr(place), context))
+            service.look_unless_done(GetAttr(place), context)
             value = bytearray()
             async for chunk in _fingerprinted(self._body_of(http), context):
                 value += chunk
@@ -221,9 +221,12 @@ async def _only_in_tree(handle: Callable[[_Request], Awaitable[web.Response]], r
 
 
 def _put(target: RequestPath, params: Params) -> Put:
+    place, parents = ByPath(target, file_or_new), params.flag("parents")
+    if params.values.keys() <= {"parents"}:
+        return Put(place, parents=parents)
     return Put(
-        ByPath(target, file_or_new),
-        parents=params.flag("parents"),
+        place,
+        parents=parents,
         replication=params.replication("replication"),
         change=change_of(params),
         umask=umask_of(params),
