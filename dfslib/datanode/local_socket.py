@@ -35,6 +35,7 @@ from dfslib.transfer.block_file import BadBlock
 from dfslib.wire import local
 from dfslib.wire.grants import require_targets
 from dfslib.wire.messages import GrantedBody
+from dfslib.wire.origins import parse_origins
 from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.datanode")
@@ -122,7 +123,7 @@ class LocalSocket:
         if not _is_memfd(descriptor):
             raise InvalidArgument("block data must be passed in a memfd")
         sync = request.sync or self._store.must_sync_writes
-        new = NewBlock(request.grant.block, sync=sync)
+        new = NewBlock(request.grant.block, parse_origins(request.origins), sync=sync)
         return await relay_block(self.services, new, request.grant, _pieces(descriptor, request.size), request.size)
 
     def begin(self, request: local.Get | local.Suspect, is_wanted: Callable[[], bool]) -> asyncio.Future[int | None]:

@@ -14,13 +14,14 @@ from typing import Final, Literal, NamedTuple
 from urllib.parse import urlsplit
 
 from dfslib.errors import DfsError, InvalidArgument, Unavailable
-from dfslib.model import BlockId
+from dfslib.model import BlockId, Origin
 from dfslib.runtime.tls import ClientTls, why_no_tls
 from dfslib.transfer.block_connection import Buffer, Connection, DatanodeAnswer
 from dfslib.transfer.short_reads import PendingRead, ReadQueue, error_of, range_of
 from dfslib.wire import messages, routes
 from dfslib.wire.grants import encode_grant
 from dfslib.wire.messages import BlockBody, GrantedBody
+from dfslib.wire.origins import encode_origins
 from dfslib.wire.reads import READ_BYTES_MAX, BlockRange
 from dfslib.wire.session import BlockGrant
 
@@ -154,12 +155,16 @@ class BlockClient:
             connection.close_unless_used(_STREAM_IDLE_S)
         return messages.decode(_stored(answer), BlockBody)
 
-    async def put_granted(self, url: str, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put_granted(
+        self, url: str, grant: BlockGrant, pieces: Sequence[Buffer], origins: Sequence[Origin] = (), *, sync: bool
+    ) -> GrantedBody:
         """Send a new block to the datanode at `url`, which replicates it to all datanodes listed in `grant`.
 
         Raises NoSpace, NotEnoughDatanodes or Unavailable. Some datanodes may have stored the block even then.
         """
         headers = {routes.HEADER_GRANT: encode_grant(grant), routes.HEADER_SYNC: "true" if sync else "false"}
+        if origins:
+            headers[routes.HEADER_ORIGIN] = encode_origins(origins)
         return messages.decode(await self._put(url, grant.block, pieces, headers), GrantedBody)
 
     async def _put(self, url: str, block: BlockId, pieces: Sequence[Buffer], headers: Mapping[str, str]) -> bytes:

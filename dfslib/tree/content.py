@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from dfslib.errors import FileTooLarge, InvalidArgument, IsADirectory, NotFound
 from dfslib.model import FILE_SIZE_MAX, Attr, Extent, FileType, InodeId
 from dfslib.tree import extents, keys, records
+from dfslib.tree.extents import NewData
 from dfslib.tree.immutable import require_mutable
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
@@ -34,14 +35,16 @@ def read_extents(txn: ReadTxn, ino: InodeId) -> list[Extent]:
     return [extent for _, page in records.scan_pages(txn, ino) for extent in page]
 
 
-def replace_content(txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
+def replace_content(
+    txn: Txn, ino: InodeId, size: int, pieces: Sequence[Extent], now_ns: int, deferred: NewData | None = None
+) -> Attr:
     """Replace a file's content with `pieces` and set its size. Ranges that no piece covers become holes."""
     old = _regular(txn, ino)
     file = _resized(old, size)
-    if any(piece.end > size for piece in pieces):
+    if extents.end_of(pieces) > size:
         raise InvalidArgument("an extent ends past the given file size")
     freed = _cut_from(txn, ino, 0) if old.size else 0
-    return _finish_change(txn, file, -freed, write_extents(txn, ino, pieces), now_ns)
+    return _finish_change(txn, file, -freed, write_extents(txn, ino, pieces, deferred), now_ns)
 
 
 def adopt_content(txn: Txn, ino: InodeId, size: int, upload: Attr, now_ns: int) -> Attr:
@@ -52,17 +55,22 @@ def adopt_content(txn: Txn, ino: InodeId, size: int, upload: Attr, now_ns: int) 
     return _finish_change(txn, file, 0, 0, now_ns)
 
 
-def write_content(txn: Txn, ino: InodeId, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
-    """Write `pieces`, whose offsets are relative to `offset`, into a file and extend the file as needed."""
-    return _write(txn, _regular(txn, ino), offset, pieces, now_ns)
+def write_content(
+    txn: Txn, ino: InodeId, offset: int | None, pieces: Sequence[Extent], now_ns: int,
+    deferred: NewData | None = None, mtime_ns: int | None = None,
+) -> Attr:  # fmt: skip
+    """Write `pieces`, whose offsets are relative to `offset`, into a file and extend the file as needed.
 
-
-def _write(txn: Txn, file: Attr, offset: int, pieces: Sequence[Extent], now_ns: int) -> Attr:
-    if offset < 0:
-        raise InvalidArgument("the offset must not be negative")
-    moved = [Extent(offset + piece.offset, piece.length, piece.block, piece.block_offset) for piece in pieces]
-    file = _resized(file, max([file.size, *(piece.end for piece in moved)]))
-    return _finish_change(txn, file, 0, write_extents(txn, file.ino, moved), now_ns)
+    If `offset` is None, they go to the end of the file as this transaction sees it, so concurrent appends never
+    overlap. `mtime_ns` is the time of the write by the client's clock.
+    """
+    file = _regular(txn, ino)
+    if offset := file.size if offset is None else offset:
+        if offset < 0:
+            raise InvalidArgument("the offset must not be negative")
+        pieces = [Extent(offset + piece.offset, piece.length, piece.block, piece.block_offset) for piece in pieces]
+    file = _resized(file, max(file.size, extents.end_of(pieces)))
+    return _finish_change(txn, file, 0, write_extents(txn, ino, pieces, deferred), now_ns, mtime_ns)
 
 
 def written(file: Attr, pieces: Sequence[tuple[int, int]], now_ns: int) -> Attr | None:
@@ -75,12 +83,6 @@ def written(file: Attr, pieces: Sequence[tuple[int, int]], now_ns: int) -> Attr 
     ends = [offset + length for offset, length in pieces]
     grown = sum(end - max(offset, file.size) for (offset, _), end in zip(pieces, ends, strict=True) if end > file.size)
     return _with_new_version(replace(_resized(file, max([file.size, *ends])), allocated=file.allocated + grown), now_ns)
-
-
-def append_content(txn: Txn, ino: InodeId, pieces: Sequence[Extent], now_ns: int) -> Attr:
-    """Write `pieces` at the end of the file as this transaction sees it, so concurrent appends never overlap."""
-    file = _regular(txn, ino)
-    return _write(txn, file, file.size, pieces, now_ns)
 
 
 def truncate(txn: Txn, ino: InodeId, size: int, now_ns: int) -> Attr:
@@ -178,10 +180,8 @@ def share_content(txn: Txn, source: InodeId, target: InodeId, now_ns: int) -> At
 
 def _regular(txn: ReadTxn, ino: InodeId) -> Attr:
     attr = records.get_attr(txn, ino)
-    if attr.is_dir:
-        raise IsADirectory
     if attr.type is not FileType.FILE:
-        raise InvalidArgument("not a regular file")
+        raise IsADirectory if attr.is_dir else InvalidArgument("not a regular file")
     return attr
 
 
@@ -194,15 +194,17 @@ def _resized(file: Attr, size: int) -> Attr:
     return replace(file, size=size)
 
 
-def write_extents(txn: Txn, ino: InodeId, pieces: Sequence[Extent]) -> int:
+def write_extents(txn: Txn, ino: InodeId, pieces: Sequence[Extent], deferred: NewData | None = None) -> int:
     """Lay extents over a file's pages, and return the growth in allocated bytes. The caller updates the inode."""
-    parts = extents.lay_all([], [part for piece in pieces for _, part in extents.by_chunk(piece)])
+    parts = extents.by_chunk(pieces)
+    if len(parts) > 1:
+        parts = extents.lay_all([], parts)
     edits: list[extents.Edit] = []
-    for pages in reversed(list(extents.page_runs(txn, ino, ((part.offset, part.end) for part in parts)))):
+    for pages in reversed(list(extents.page_runs(txn, ino, [(one.offset, one.offset + one.length) for one in parts]))):
         first = bisect_left(parts, next(iter(pages)), key=attrgetter("offset"))
         edits.append(extents.Edit(ino, pages, extents.lay_all(extents.in_pages(pages), parts[first:])))
         del parts[first:]
-    return extents.store(txn, edits)
+    return extents.store(txn, edits, deferred)
 
 
 def _cut_from(txn: Txn, ino: InodeId, start: int) -> int:
@@ -217,11 +219,14 @@ def _cut(txn: Txn, ino: InodeId, start: int, end: int) -> int:
     return -extents.store(txn, (extents.Edit(ino, run, extents.cut(extents.in_pages(run), start, end)) for run in runs))
 
 
-def _finish_change(txn: Txn, file: Attr, freed: int, grown: int, now_ns: int) -> Attr:
+def _finish_change(txn: Txn, file: Attr, freed: int, grown: int, now_ns: int, mtime_ns: int | None = None) -> Attr:
     """Store a file's attributes and the totals after any content change. Raises NotPermitted if it is immutable."""
     file = _with_new_version(replace(file, allocated=file.allocated + freed + grown), now_ns)
+    if mtime_ns is not None:
+        file = replace(file, mtime_ns=mtime_ns, ctime_ns=mtime_ns)
     records.put_attr(txn, file)
-    records.add_totals(txn, bytes=freed + grown)
+    if freed + grown:
+        records.add_totals(txn, bytes=freed + grown)
     return file
 
 

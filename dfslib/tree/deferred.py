@@ -16,11 +16,12 @@ from dfslib.tree.records import BlockRecord
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 
-def add_deferred(txn: Txn, block: BlockId, data: bytes) -> None:
-    """Record a new deferred block with its data. It counts as garbage until an extent refers to it."""
-    holders.put_block(txn, block, BlockRecord(len(data), crc32c(data), 0, (), deferred=True))
-    records.put_state(txn, keys.garbage(block))
+def add_deferred(txn: Txn, block: BlockId, data: bytes, live: int = 0) -> None:
+    """Record a new deferred block, of which extents use `live` bytes. With none, it is garbage until one does."""
+    holders.change_block(txn, block, None, BlockRecord(len(data), crc32c(data), live, (), deferred=True))
     txn.put(keys.deferred(block), data)
+    if not live:
+        records.put_state(txn, keys.garbage(block))
 
 
 def find_deferred(txn: ReadTxn, block: BlockId) -> bytes | None:

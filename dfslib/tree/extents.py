@@ -8,22 +8,23 @@ number of extents in the rest of the file.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, compress, count, groupby, pairwise
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain, compress, count, pairwise
 from operator import attrgetter, is_not
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from dfslib.model import BLOCK_SIZE, FILE_SIZE_MAX, BlockId, BlockRef, Extent, InodeId
 from dfslib.tree import holders, keys, records
+from dfslib.tree.deferred import add_deferred
 from dfslib.tree.records import BlockRecord
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, Txn
 
 _offset = attrgetter("offset")
-_end = attrgetter("end")
 _block = attrgetter("block")
+_grown = attrgetter("grown")
 
 _PAGE_EXTENTS: Final = 64
 """A page with more extents is split. A full page has about 1.5 KB, which every write to it adds to the metadata log."""
@@ -32,9 +33,11 @@ _LARGE_BLOCK_BYTES: Final = 256 << 10
 
 Pages = dict[int, list[Extent]]
 """The extents of consecutive pages of one chunk, by the pages' starts and in order."""
+NewData = Mapping[BlockId, bytes]
+"""The data of the new deferred blocks that a change uses."""
 
 
-class Edit(NamedTuple):
+class Edit(msgspec.Struct, frozen=True):
     """Replaces the extents in some pages of a file with `new`, which must lie within those pages."""
 
     ino: InodeId
@@ -66,9 +69,14 @@ def split_at(extents: list[Extent], offsets: Iterable[int]) -> list[Extent]:
     return extents
 
 
+def end_of(extents: Iterable[Extent]) -> int:
+    """Return the highest end of any of the extents, or 0."""
+    return max([extent.offset + extent.length for extent in extents], default=0)
+
+
 def first_from(extents: list[Extent], start: int, most: int) -> list[Extent]:
     """Return the first `most` extents from offset `start` on, trimmed to begin there."""
-    first = bisect_right(extents, start, key=_end)
+    first = _first_ending_after(extents, start)
     return cut(extents[first : first + most], 0, start)
 
 
@@ -77,7 +85,7 @@ def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
 
     This takes one pass over both lists if `new` is sorted.
     """
-    if any(one.end > other.offset for one, other in pairwise(new)):
+    if len(new) > 1 and any(one.end > other.offset for one, other in pairwise(new)):
         laid: list[Extent] = []
         for one in new:
             _splice(laid, one.offset, one.end, [one])
@@ -86,25 +94,20 @@ def lay_all(extents: list[Extent], new: Sequence[Extent]) -> list[Extent]:
     rest: Extent | None = None  # the tail of an extent that the previous write split
     at = 0
     for one in new:
+        end = one.offset + one.length
         if rest is not None and rest.end <= one.offset:
             result.append(rest)
             rest = None
-        if rest is None:
-            first = bisect_right(extents, one.offset, lo=at, key=_end)
-            result += extents[at:first]
-            last = bisect_left(extents, one.end, lo=first, key=_offset)
-            cut_up = extents[first:last]
-            at = last
-        else:
-            last = bisect_left(extents, one.end, lo=at, key=_offset)
-            cut_up = [rest, *extents[at:last]]
-            at = last
+        first = at if rest is not None else _first_ending_after(extents, one.offset, at)
+        result += extents[at:first]
+        at = bisect_left(extents, end, lo=first, key=_offset)
+        cut_up = extents[first:at] if rest is None else [rest, *extents[first:at]]
         rest = None
         if cut_up and (head := cut_up[0]).offset < one.offset:
             result.append(Extent(head.offset, one.offset - head.offset, head.block, head.block_offset))
         result.append(one)
-        if cut_up and (tail := cut_up[-1]).end > one.end:
-            rest = Extent(one.end, tail.end - one.end, tail.block, tail.block_offset + one.end - tail.offset)
+        if cut_up and (tail := cut_up[-1]).end > end:
+            rest = Extent(end, tail.end - end, tail.block, tail.block_offset + end - tail.offset)
     if rest is not None:
         result.append(rest)
     return result + extents[at:]
@@ -136,14 +139,17 @@ def runs(found: Sequence[Extent]) -> Iterator[Sequence[Extent]]:
             first = at
 
 
-def by_chunk(extent: Extent) -> Iterator[tuple[int, Extent]]:
-    """Split an extent at chunk boundaries, and yield each piece with its chunk index."""
-    offset = extent.offset
-    while offset < extent.end:
-        index = keys.chunk_of(offset)
-        end = min(extent.end, (index + 1) * BLOCK_SIZE)
-        yield index, Extent(offset, end - offset, extent.block, extent.block_offset + offset - extent.offset)
-        offset = end
+def by_chunk(extents: Iterable[Extent]) -> list[Extent]:
+    """Return the extents split at chunk boundaries, without empty ones."""
+    parts: list[Extent] = []
+    for extent in extents:
+        done = 0
+        while done < extent.length:
+            offset = extent.offset + done
+            length = min(extent.length - done, BLOCK_SIZE - offset % BLOCK_SIZE)
+            parts.append(Extent(offset, length, extent.block, extent.block_offset + done))
+            done += length
+    return parts
 
 
 def allocated(extents: Iterable[Extent]) -> int:
@@ -159,18 +165,20 @@ def add_block(txn: Txn, ref: BlockRef) -> None:
 
 def page_runs(txn: ReadTxn, ino: InodeId, spans: Iterable[tuple[int, int]]) -> Iterator[Pages]:
     """Yield the pages that overlap the sorted (start, end) ranges, each of which lies within one chunk."""
-    for index, in_chunk in groupby(spans, lambda span: keys.chunk_of(span[0])):
-        base, offsets = index * BLOCK_SIZE, records.get_page_offsets(txn, ino, index)
-        run: Pages = {}
-        reached = 0
-        for start, end in in_chunk:
-            first, stop = bisect_right(offsets, start - base) - 1, bisect_left(offsets, end - base)
-            if run and first > reached:
-                yield run
-                run = {}
-            for offset in offsets[max(first, reached) : stop]:
-                run[base + offset] = records.get_page(txn, ino, base + offset)
-            reached = max(reached, stop)
+    run: Pages = {}
+    base = reached = -1
+    for start, end in spans:
+        if start - start % BLOCK_SIZE != base:
+            base, reached = start - start % BLOCK_SIZE, -1
+            offsets = records.get_page_offsets(txn, ino, base // BLOCK_SIZE)
+        first, stop = bisect_right(offsets, start - base) - 1, bisect_left(offsets, end - base)
+        if run and first > reached:
+            yield run
+            run = {}
+        for offset in offsets[max(first, reached) : stop]:
+            run[base + offset] = records.get_page(txn, ino, base + offset)
+        reached = max(reached, stop)
+    if run:
         yield run
 
 
@@ -178,15 +186,18 @@ def in_pages(pages: Pages) -> list[Extent]:
     return list(chain.from_iterable(pages.values()))
 
 
-def store(txn: Txn, edits: Iterable[Edit]) -> int:
-    """Apply edits, and return the change in allocated bytes.
+def store(txn: Txn, edits: Iterable[Edit], deferred: NewData | None = None) -> int:
+    """Apply edits, add the new `deferred` blocks, and return the change in allocated bytes.
 
     Also update the live bytes, references, and garbage and sparse keys of the affected blocks.
     """
     uses = _apply(txn, edits)
+    grown: int = sum(map(_grown, uses.values()))
+    for block, data in deferred.items() if deferred else ():
+        add_deferred(txn, block, data, uses.pop(block, _Use()).grown)
     for block, use in uses.items():
         _account(txn, block, records.used_block(txn, block), use)
-    return sum(use.grown for use in uses.values())
+    return grown
 
 
 def store_moved(txn: Txn, edits: Iterable[Edit]) -> None:
@@ -215,11 +226,17 @@ def is_wasteful(record: BlockRecord) -> bool:
     return not (record.deferred or record.stripe) and 0 < record.live * 8 < record.size * 7
 
 
+def _first_ending_after(extents: list[Extent], offset: int, lo: int = 0) -> int:
+    """Return the index of the first of the sorted extents, from `lo` on, that ends after `offset`."""
+    at = bisect_right(extents, offset, lo=lo, key=_offset)
+    return at - 1 if at > lo and extents[at - 1].offset + extents[at - 1].length > offset else at
+
+
 def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> None:
     """Replace bytes [start, end) of a sorted extent list with `new`, in place."""
     if start >= end:
         return
-    first = bisect_right(extents, start, key=_end)
+    first = _first_ending_after(extents, start)
     last = bisect_left(extents, end, lo=first, key=_offset)
     before: list[Extent] = []
     after: list[Extent] = []
@@ -230,30 +247,33 @@ def _splice(extents: list[Extent], start: int, end: int, new: list[Extent]) -> N
     extents[first:last] = [*before, *new, *after]
 
 
-def _differences(old: list[Extent], new: list[Extent]) -> tuple[list[Extent], list[Extent]]:
-    """Strip the identical extents at the start and end of both lists."""
+def _growth(old: list[Extent], new: list[Extent]) -> dict[BlockId, int]:
+    """Return how many more bytes of each block `new` uses. Identical extents at both ends of the lists are skipped."""
     shorter = min(len(old), len(new))
     first = next(compress(count(), map(is_not, old, new)), shorter)
     last = 0
     while last < shorter - first and old[-1 - last] is new[-1 - last]:
         last += 1
-    return old[first : len(old) - last], new[first : len(new) - last]
+    grown = bytes_by_block(new[first : len(new) - last])
+    for extent in old[first : len(old) - last]:
+        grown[extent.block] = grown.get(extent.block, 0) - extent.length
+    return grown
 
 
 def _apply(txn: Txn, edits: Iterable[Edit]) -> dict[BlockId, _Use]:
     """Write the edited pages and their references, and return the pending changes of block records."""
     uses: dict[BlockId, _Use] = {}
-    for ino, old, new in edits:
+    for edit in edits:
+        ino, old, new = edit.ino, edit.old, edit.new
         pages = _paginate(list(old), new)
         for start in sorted(old.keys() | pages.keys()):
             _replace_page(txn, ino, start, old.get(start, []), pages.get(start, []))
         if pages.keys() != old.keys():
             _list_pages(txn, ino, old, pages)
         was = in_pages(old)
-        before, after = map(bytes_by_block, _differences(was, new))
         come_or_gone = set(map(_block, was)) ^ set(map(_block, new))
-        for block in before.keys() | after.keys():
-            if grown := after.get(block, 0) - before.get(block, 0):
+        for block, grown in _growth(was, new).items():
+            if grown:
                 use = uses.setdefault(block, _Use())
                 use.grown += grown
                 use.files_differ |= block in come_or_gone
@@ -264,6 +284,8 @@ def _apply(txn: Txn, edits: Iterable[Edit]) -> dict[BlockId, _Use]:
 
 def _paginate(starts: list[int], extents: list[Extent]) -> Pages:
     """Distribute extents over the pages at `starts`. Long pages are split, short ones merged and empty ones dropped."""
+    if len(starts) == 1 and 0 < len(extents) <= _PAGE_EXTENTS:
+        return {starts[0]: extents}
     pages: Pages = {}
     page: list[Extent] = []
     at = 0
@@ -312,17 +334,7 @@ def _list_pages(txn: Txn, ino: InodeId, old: Pages, new: Pages) -> None:
 
 
 def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
-    changed = _add_live(txn, block, record, use.grown)
-    if use.files_differ:  # the replica target may have changed
-        holders.queue_for_repair(txn, block, changed)
-    if record.size >= _LARGE_BLOCK_BYTES and is_wasteful(changed) and not is_wasteful(record):
-        for ino in sorted(use.shrunk_in):
-            for index in sorted({keys.chunk_of(start) for _, start in records.scan_references(txn, block, ino)}):
-                records.put_state(txn, keys.fragmented(ino, index), txn.number)
-
-
-def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> BlockRecord:
-    changed = replace(record, live=record.live + change)
+    changed = replace(record, live=record.live + use.grown)
     if changed.live < 0:
         raise DamagedMetadata(f"the count of used bytes in block {block:016x} would become negative: {changed.live}")
     holders.change_block(txn, block, record, changed)
@@ -330,9 +342,16 @@ def _add_live(txn: Txn, block: BlockId, record: BlockRecord, change: int) -> Blo
         records.put_state(txn, keys.garbage(block))
     elif record.live == 0:
         txn.delete(keys.garbage(block))
-    if changed.is_sparse != record.is_sparse:
-        if changed.is_sparse:
+    if record.deferred:  # it has no replicas to repair or compact
+        return
+    if (is_sparse := changed.is_sparse) != record.is_sparse:
+        if is_sparse:
             records.put_state(txn, keys.sparse(block))
         else:
             txn.delete(keys.sparse(block))
-    return changed
+    if use.files_differ:  # the replica target may have changed
+        holders.queue_for_repair(txn, block, changed)
+    if use.shrunk_in and record.size >= _LARGE_BLOCK_BYTES and is_wasteful(changed) and not is_wasteful(record):
+        for ino in sorted(use.shrunk_in):
+            for index in sorted({keys.chunk_of(start) for _, start in records.scan_references(txn, block, ino)}):
+                records.put_state(txn, keys.fragmented(ino, index), txn.number)

@@ -32,7 +32,8 @@ def put_block(txn: Txn, block: BlockId, record: BlockRecord) -> None:
 def change_block(txn: Txn, block: BlockId, before: BlockRecord | None, after: BlockRecord) -> None:
     """Write a block's record like `put_block`, given the previous record that the caller has just read."""
     txn.put(keys.block(block), records.encode(after))
-    _index(txn, block, before, after)
+    if after.nodes or not after.deferred:
+        _index(txn, block, before, after)
 
 
 def delete_block(txn: Txn, block: BlockId, before: BlockRecord) -> None:
@@ -45,7 +46,8 @@ def delete_block(txn: Txn, block: BlockId, before: BlockRecord) -> None:
     txn.delete(keys.block(block))
     if not before.live:
         txn.delete(keys.garbage(block))
-    _index(txn, block, before, None)
+    if before.nodes or not before.deferred:
+        _index(txn, block, before, None)
 
 
 def queue_for_repair(txn: Txn, block: BlockId, record: BlockRecord) -> None:

@@ -78,6 +78,8 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag=3):
     grant: BlockGrant
     size: _Position
     sync: bool
+    origins: str | None = None
+    """As in the header X-DFS-Origin."""
 
 
 FromMount = Get | Suspect | Put

@@ -428,7 +428,7 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag=15):
     @property
     def size(self) -> int:
         """The total bytes in all pieces."""
-        return sum(len(piece.data) for piece in self.pieces)
+        return sum([len(piece.data) for piece in self.pieces])
 
 
 class Abandon(msgspec.Struct, frozen=True, array_like=True, tag=16):

@@ -117,6 +117,8 @@ class Datanodes:
         if sum(map(len, self.blocks.values())) + size > self.capacity_bytes:
             raise NoSpace(f"{size} bytes do not fit")
 
+    async def wait_for_datanodes(self, copies: int, size: int = 0) -> None: ...
+
     async def write(self, data: bytes, origins: Sequence[Origin], copies: int) -> BlockRef:
         self.check_space(copies)
         assert sum(origin.length for origin in origins) == len(data)

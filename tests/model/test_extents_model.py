@@ -95,7 +95,7 @@ def test_many_in_order_are_laid_in_one_pass(monkeypatch: pytest.MonkeyPatch) -> 
 @given(NEAR_BORDERS, NEAR_BORDERS, st.integers(0, 1000))
 def test_an_extent_in_chunks_is_the_same_bytes(one: int, other: int, block_offset: int) -> None:
     whole = Extent(min(one, other), abs(one - other), BlockId(1), block_offset)
-    parts = list(extents.by_chunk(whole))
+    parts = [(part.offset // BLOCK_SIZE, part) for part in extents.by_chunk([whole])]
     assert sum(part.length for _, part in parts) == whole.length
     reached = whole.offset
     for index, part in parts:
@@ -188,7 +188,8 @@ def test_what_lies_across_the_borders_of_chunks_is_as_in_a_file(laid: list[Exten
     def write(txn: Txn, extent: Extent) -> int:
         extents.add_block(txn, BlockRef(extent.block, 100, 0, (NodeId("n"),)))
         grown = 0
-        for index, part in extents.by_chunk(extent):
+        for part in extents.by_chunk([extent]):
+            index = part.offset // BLOCK_SIZE
             old = records.get_page(txn, ino, index * BLOCK_SIZE)
             grown += extents.store(txn, [extents.Edit(ino, {index * BLOCK_SIZE: old}, extents.lay_all(old, [part]))])
         return grown

@@ -430,7 +430,7 @@ class NamespaceModel(RuleBasedStateMachine):
         refs, laid, data = self.blocks_for(pieces)
         self.both(
             lambda: self.reference.append(path, data, self.now),
-            self.with_blocks(path, refs, lambda txn, ino: content.append_content(txn, ino, laid, self.now)),
+            self.with_blocks(path, refs, lambda txn, ino: content.write_content(txn, ino, None, laid, self.now)),
         )
 
     @rule(path=FILES, size=ANY_OFFSETS)

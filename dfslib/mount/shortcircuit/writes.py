@@ -9,11 +9,12 @@ from functools import partial
 from typing import Final
 
 from dfslib.errors import DfsError, Unavailable
-from dfslib.model import Buffer, NodeId
+from dfslib.model import Buffer, NodeId, Origin
 from dfslib.peer.shortcircuit.local_datanodes import LocalDatanodes
 from dfslib.runtime.linux_calls import memfd_create
 from dfslib.wire import local
 from dfslib.wire.messages import GrantedBody
+from dfslib.wire.origins import encode_origins
 from dfslib.wire.session import BlockGrant
 
 _PIECES_MAX: Final = 1024
@@ -38,7 +39,9 @@ class LocalWrites:
         """Return a usable local datanode among the grant's targets, or None."""
         return self._datanodes.nearest([target.node for target in grant.targets])
 
-    async def put(self, node: NodeId, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(
+        self, node: NodeId, grant: BlockGrant, pieces: Sequence[Buffer], origins: Sequence[Origin] = (), *, sync: bool
+    ) -> GrantedBody:
         """Store a block through the local datanode `node`, like `BlockClient.put_granted`.
 
         Cancellation waits for the result: the datanode continues, and a block abandoned before it is stored would leak.
@@ -50,7 +53,9 @@ class LocalWrites:
             if self._datanodes.nearest([node]) is None:
                 raise Unavailable("the local datanode disconnected")
             answer: asyncio.Future[GrantedBody] = asyncio.get_running_loop().create_future()
-            request = partial(local.Put, grant=grant, size=sum(map(len, pieces)), sync=sync)
+            request = partial(
+                local.Put, grant=grant, size=sum(map(len, pieces)), sync=sync, origins=encode_origins(origins)
+            )
             self._datanodes.put(node, request, memory, partial(_settle, answer))
             try:
                 granted = await asyncio.shield(answer)

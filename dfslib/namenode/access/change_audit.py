@@ -56,7 +56,7 @@ class ChangeAudit:
         ):
             return operation
         if isinstance(operation, Follow):  # a path is valid only at the time of its operation in the batch
-            steps = [one._replace(operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
+            steps = [replace(one, operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
             return replace(operation, steps=steps)
         return _Recorded(operation, txn, actor, lines)
 

@@ -244,6 +244,7 @@ class Deferral:
         for _ in range(_ROUNDS_MAX):
             if not self._engine.read(lambda txn: _deferred_of(txn, ino)):
                 return
+            await self._writer.wait_for_datanodes(REPLICATION_ALL)
             async with self._moving:
                 await self._execute(self._engine.read(lambda txn: self._plan(txn, ino)))
         raise Unavailable("the file is being written faster than datanodes can store it: retry")

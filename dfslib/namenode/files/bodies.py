@@ -129,7 +129,7 @@ class BodyStore:
         if admission is None:
             return None
         block = self._deferral.new_id()
-        content = Content(len(data), [Extent(0, len(data), block)], (), Deferred(block, data, admission.may_stay))
+        content = Content(len(data), [Extent(0, len(data), block)], (), Deferred({block: data}, admission.may_stay))
         with admission:
             try:
                 done = (await self._service.run(replace(operation, content=content), context)).done

@@ -24,6 +24,7 @@ from dfslib.tree.operations.mount_requests import commits_in, followed
 from dfslib.tree.projects import is_changing
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import session as wire
+from dfslib.wire.open_modes import OpenMode
 
 _NAMES_MAX: Final = 1024
 """A larger directory is leased without its entries, because reading them would take too long."""
@@ -109,11 +110,10 @@ class WritebackRequests:
         operation = followed(request.steps, self._deferral.new_id, partial(self._owns, session))
         made = self._claim(session, request.steps)
         operation = replace(operation, inherited=made, holder=session.id)
-        opened = [step.ino for step in request.steps if step.opens > 0]
-        for step in request.steps:
-            if step.opens > 0 and isinstance(step.operation, wire.Create | wire.Open):
-                self._sessions.opened(session, step.ino)
-                self._sessions.sharing.record(session, step.ino, step.operation.open_mode)
+        opens, closes = _opens_and_closes(request.steps)
+        for ino, mode in opens:
+            self._sessions.opened(session, ino)
+            self._sessions.sharing.record(session, ino, mode)
         try:
             blocks = [ref.block for ref in operation.blocks]
             context = self._contexts.context(session, seq, repeats=request.repeats, blocks=blocks, is_acknowledged=True)
@@ -124,15 +124,14 @@ class WritebackRequests:
                     await self._service.run(operation, context)
         except DfsError:
             self._sessions.leases.release(session.leases, made)
-            for ino in opened:
+            for ino, _ in opens:
                 self._sessions.closed(session, ino, 1)
             raise
         session.unflushed = request.untold
-        readable = (step.ino for step in request.steps if isinstance(step.operation, wire.Create | wire.Open))
+        readable = [step.ino for step in request.steps if isinstance(step.operation, wire.Create | wire.Open)]
         session.leases.grant(readable, wire.Level.READ)
-        for step in request.steps:
-            if step.opens < 0:
-                self._sessions.closed(session, step.ino, -step.opens)
+        for ino, count in closes:
+            self._sessions.closed(session, ino, count)
         self._sessions.leases.release(session.leases, list(_removed(request.steps)))
         return wire.Followed(self._deferral.allows_write_back)
 
@@ -163,6 +162,31 @@ def _grant_listing(session: Session, directory: InodeId) -> None:
     session.leases.grant_entries(directory, is_complete=True)
 
 
+def _opens_and_closes(steps: Sequence[wire.Step]) -> tuple[list[tuple[InodeId, OpenMode]], list[tuple[InodeId, int]]]:
+    """Return the opens of a batch with their modes, and its closes with their counts.
+
+    Files that it creates and closes again are left out, because no other client can have seen them open.
+    """
+    opens: list[tuple[InodeId, OpenMode]] = []
+    closes: list[tuple[InodeId, int]] = []
+    new_files: dict[InodeId, int] = {}  # with their open counts
+    for step in steps:
+        operation = step.operation
+        if isinstance(operation, wire.Create):
+            new_files[step.ino] = 0
+        if isinstance(operation, wire.Close):
+            closes.append((step.ino, operation.count))
+            more = -operation.count
+        elif isinstance(operation, wire.Open) or (isinstance(operation, wire.Create) and operation.open):
+            opens.append((step.ino, operation.open_mode))
+            more = 1
+        else:
+            continue
+        if step.ino in new_files:
+            new_files[step.ino] += more
+    return [one for one in opens if new_files.get(one[0]) != 0], [one for one in closes if new_files.get(one[0]) != 0]
+
+
 def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:
     """Yield the inodes, possibly directories, that flushed operations remove by rmdir or replace by rename."""
     for step in steps:
@@ -180,7 +204,7 @@ def _removed(steps: Sequence[wire.Step]) -> Iterator[InodeId]:
 def _written_bytes(steps: Sequence[wire.Step]) -> int:
     """Return the total bytes that flushed operations write. Raises InvalidArgument for an empty or oversized write."""
     sizes = [step.operation.size for step in steps if isinstance(step.operation, wire.Write)]
-    if any(not 0 < size <= wire.STEP_BYTES_MAX for size in sizes):
+    if sizes and not 0 < min(sizes) <= max(sizes) <= wire.STEP_BYTES_MAX:
         raise InvalidArgument(f"a flushed write must have 1 to {wire.STEP_BYTES_MAX} bytes")
     return sum(sizes)
 

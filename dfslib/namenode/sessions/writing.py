@@ -4,12 +4,12 @@ writes that are sent inline, most of them deferred (blocks/deferral.py).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from dfslib.errors import BlockGone, FileTooLarge, InvalidArgument, Stale
-from dfslib.model import BLOCK_SIZE, BlockId, InodeId, Origin
+from dfslib.model import BLOCK_SIZE, BlockId, BlockRef, InodeId, Origin
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.blocks.deferral import TOTAL_MAX, Deferral
 from dfslib.namenode.blocks.pack import Packer
@@ -99,30 +99,37 @@ class Writing:
     async def commit(self, session: Session, seq: int, request: wire.Commit) -> wire.Attributes:
         """Add uploaded blocks to a file."""
         operation = write_of(request, request.extents, blocks=request.blocks, size=request.size)
-        done = await self.run_commits(session, operation, self._context(session, seq, request), [request])
+        context = self._context(session, seq, request)
+        done = await self.run_commits(session, operation, context, [request], are_synced=False)
         return _answer(done, request.append, sum(extent.length for extent in request.extents))
 
     async def run_commits(
-        self, session: Session, operation: Operation, context: Context, commits: Sequence[wire.Commit]
+        self,
+        session: Session,
+        operation: Operation,
+        context: Context,
+        commits: Sequence[wire.Commit],
+        *,
+        are_synced: bool = True,
     ) -> Done:
         """Run an operation that applies `commits`, and release their blocks from the session.
 
         The blocks of a retry are discarded, unless the first attempt used the same ones. Raises BlockGone if a block is
-        not granted to the session, or was granted on a drained datanode.
+        not granted to the session, or was granted on a drained datanode. Unless the blocks `are_synced`, an fsync of
+        their files will wait for them.
         """
         refs = {ref.block: ref for commit in commits for ref in commit.blocks}
         if (before := self._earlier_result(context)) is not None:
             await self._service.until_replicated()
             done, repeated = before.done, True
         else:
+            for ref in refs.values():
+                _check_block(session, ref)
             for commit in commits:
-                self._check_commit(session, commit)
-            if any(ref != refs[ref.block] for commit in commits for ref in commit.blocks):
-                raise InvalidArgument("two commits describe the same block differently")
+                _check_commit(commit, refs)
             with self._writer.committing(refs):
-                for commit in commits:
-                    if commit.ino != wire.NOTHING:  # a gateway's blocks are synced before it commits them
-                        self._unsynced.note(commit.ino, commit.blocks)
+                for commit in () if are_synced else commits:
+                    self._unsynced.note(commit.ino, commit.blocks)
                 done, repeated, _ = await self._service.run(operation, context)
         for ref in refs.values():
             if not repeated:  # a retry's block references have not been validated
@@ -145,7 +152,7 @@ class Writing:
         admission = self._deferral.admit(request.ino, len(data), copies)
         if admission is not None:
             block = self._deferral.new_id()
-            deferred = Deferred(block, data, admission.may_stay)
+            deferred = Deferred({block: data}, admission.may_stay)
             operation = write_of(request, wire.placed(request.pieces, block, 0), deferred=deferred)
             try:
                 with admission:
@@ -187,26 +194,6 @@ class Writing:
         await self._unsynced.sync(request.ino)
         return wire.Done()
 
-    def _check_commit(self, session: Session, request: wire.Commit) -> None:
-        sizes = {ref.block: ref.size for ref in request.blocks}
-        if len(sizes) < len(request.blocks):
-            raise InvalidArgument("the commit lists a block twice")
-        require_pieces(request.extents)
-        for ref in request.blocks:
-            if not (0 <= ref.size <= BLOCK_SIZE and 0 <= ref.crc32c < 1 << 32) or len(set(ref.nodes)) < len(ref.nodes):
-                raise InvalidArgument("a block has an invalid size, checksum or list of datanodes")
-            granted = session.blocks.get(ref.block)
-            if granted is None:
-                raise BlockGone
-            if not ref.nodes or not set(ref.nodes) <= set(granted):
-                raise InvalidArgument("a block must be stored only on datanodes for which it was granted")
-        for extent in request.extents:
-            size = sizes.get(extent.block)
-            if size is None:
-                raise BlockGone
-            if extent.length <= 0 or not 0 <= extent.block_offset <= size - extent.length:
-                raise InvalidArgument("an extent lies outside of its block")
-
     def _earlier_result(self, context: Context) -> Remembered | None:
         may_be_retry = context.identity is not None and context.identity.may_be_retry
         return self._service.remembered(context) if may_be_retry else None
@@ -220,6 +207,34 @@ class Writing:
 
     def _copies(self, session: Session, ino: InodeId) -> int:
         return self._writer.copies(self._service.look(FindUsable(ByNumber(ino)), session.looking).replication)
+
+
+def _check_block(session: Session, ref: BlockRef) -> None:
+    if not (0 <= ref.size <= BLOCK_SIZE and 0 <= ref.crc32c < 1 << 32) or len(set(ref.nodes)) < len(ref.nodes):
+        raise InvalidArgument("a block has an invalid size, checksum or list of datanodes")
+    granted = session.blocks.get(ref.block)
+    if granted is None:
+        raise BlockGone
+    if not ref.nodes or not set(ref.nodes) <= set(granted):
+        raise InvalidArgument("a block must be stored only on datanodes for which it was granted")
+
+
+def _check_commit(commit: wire.Commit, refs: Mapping[BlockId, BlockRef]) -> None:
+    """Check a commit against the blocks of its whole request."""
+    sizes: dict[BlockId, int] = {}
+    for ref in commit.blocks:
+        if ref.block in sizes:
+            raise InvalidArgument("the commit lists a block twice")
+        if ref != refs[ref.block]:
+            raise InvalidArgument("two commits describe the same block differently")
+        sizes[ref.block] = ref.size
+    require_pieces(commit.extents)
+    for extent in commit.extents:
+        size = sizes.get(extent.block)
+        if size is None:
+            raise BlockGone
+        if extent.length <= 0 or not 0 <= extent.block_offset <= size - extent.length:
+            raise InvalidArgument("an extent lies outside of its block")
 
 
 def _answer(done: Done, append: bool, length: int) -> wire.Attributes:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from dfslib.errors import AccessDenied, DfsError, InputOutput, NoSpace, NotEnoughDatanodes, NotFound, Unavailable
-from dfslib.model import BlockId, Buffer, NodeId, format_block
+from dfslib.model import BlockId, Buffer, NodeId, Origin, format_block
 from dfslib.peer.blocks.local import LocalWriter
 from dfslib.peer.blocks.parts import Parts, is_part
 from dfslib.runtime.logs import event
@@ -251,7 +251,9 @@ class Datanodes:
         """Return the datanodes on this host that accept blocks through shared memory."""
         return [] if self._local is None else self._local.near()[:NEAR_MAX]
 
-    async def put(self, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(
+        self, grant: BlockGrant, pieces: Sequence[Buffer], origins: Sequence[Origin] = (), *, sync: bool
+    ) -> GrantedBody:
         """Store a block on the grant's targets through one of them.
 
         Raises NoSpace, Unavailable or another error of the datanode. The caller then requests a new grant.
@@ -262,9 +264,9 @@ class Datanodes:
         here = self._local.nearest(grant) if self._local is not None else None
         if self._local is not None and here in self._urls and self._urls[here] not in self._avoid_until:
             urls[0] = self._urls[here]
-            put = self._local.put(here, grant, pieces, sync=sync)
+            put = self._local.put(here, grant, pieces, origins, sync=sync)
         else:
-            put = self._client.put_granted(urls[0], grant, pieces, sync=sync)
+            put = self._client.put_granted(urls[0], grant, pieces, origins, sync=sync)
         try:
             return await self._put_watched(urls[0], put)
         except NoSpace:

@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 from msgspec.structs import replace
 
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace
-from dfslib.model import BlockId, BlockRef, Buffer, NodeId, parse_block
+from dfslib.model import BlockId, BlockRef, Buffer, NodeId, Origin, parse_block
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.wire import session as wire
 
@@ -45,7 +45,7 @@ class BlockGrants:
         """How many extra grants have been requested and not yet received."""
         self._abandoning: set[asyncio.Task[None]] = set()
 
-    async def store(self, pieces: Sequence[Buffer], *, sync: bool) -> BlockRef:
+    async def store(self, pieces: Sequence[Buffer], origins: Sequence[Origin] = (), *, sync: bool) -> BlockRef:
         """Upload one block, avoiding full datanodes. The caller must commit or `abandon` it.
 
         Raises NoSpace and transient errors.
@@ -54,7 +54,7 @@ class BlockGrants:
         regrants = 0
         while True:
             try:
-                return await self._store_without(full, pieces, sync)
+                return await self._store_without(full, pieces, origins, sync)
             except NoSpace as error:
                 more = set(map(NodeId, error.failed)) - full
                 full |= more
@@ -62,10 +62,12 @@ class BlockGrants:
                 if not error.failed or regrants > _REGRANTS_MAX or len(full) > wire.FULL_MAX:
                     raise
 
-    async def _store_without(self, full: Collection[NodeId], pieces: Sequence[Buffer], sync: bool) -> BlockRef:
+    async def _store_without(
+        self, full: Collection[NodeId], pieces: Sequence[Buffer], origins: Sequence[Origin], sync: bool
+    ) -> BlockRef:
         size_bytes = sum(map(len, pieces))
         async with self._turn(full, size_bytes) as grant:
-            done = await self._datanodes.put(grant, pieces, sync=sync)
+            done = await self._datanodes.put(grant, pieces, origins, sync=sync)
             nodes = tuple(NodeId(node) for node in done.nodes)
             ref = BlockRef(parse_block(done.block), done.size, int(done.crc32c, 16), nodes)
             if ref.block != grant.block or ref.size != size_bytes:

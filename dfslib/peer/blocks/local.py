@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from dfslib.model import BlockId, Buffer, NodeId
+from dfslib.model import BlockId, Buffer, NodeId, Origin
 from dfslib.peer.blocks.block_cache import Fetching
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import BlockGrant
@@ -42,5 +42,7 @@ class LocalWriter(Protocol):
     def nearest(self, grant: BlockGrant) -> NodeId | None:
         """Return a target of the grant that is on this host, if there is one."""
 
-    async def put(self, node: NodeId, grant: BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(
+        self, node: NodeId, grant: BlockGrant, pieces: Sequence[Buffer], origins: Sequence[Origin] = (), *, sync: bool
+    ) -> GrantedBody:
         """Store a block through `node`, like `BlockClient.put_granted`."""

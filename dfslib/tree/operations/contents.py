@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Mapping, Sequence
 
-from msgspec.structs import replace
+import msgspec
 
 from dfslib.errors import ConditionFailed, DfsError, InvalidArgument, IsADirectory
 from dfslib.model import Attr, BlockId, BlockRef, Extent, InodeId
 from dfslib.tree import content, extents, records
 from dfslib.tree.attrs import kill_privileges
-from dfslib.tree.deferred import add_deferred
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import Inode
 from dfslib.tree.transactions.engine import Txn
@@ -21,20 +19,19 @@ class NotDeferred(Exception):
     """The write cannot be deferred and changed nothing. Store its data on datanodes, then try again."""
 
 
-class Deferred(NamedTuple):
-    """A new block whose data is kept in the metadata store at first.
+class Deferred(msgspec.Struct, frozen=True):
+    """New blocks whose data is kept in the metadata store at first.
 
     The metadata writer thread calls `may_stay` with the file's attributes after the write, to decide whether that is
     allowed.
     """
 
-    block: BlockId
-    data: bytes
-    may_stay: Callable[[Attr], bool] = lambda attr: True
+    blocks: Mapping[BlockId, bytes]
+    may_stay: Callable[[Attr], bool] | None = None
 
     def require(self, attr: Attr) -> None:
         """Raise NotDeferred unless the data may stay in the metadata store for this file."""
-        if not self.may_stay(attr):
+        if self.may_stay is not None and not self.may_stay(attr):
             raise NotDeferred
 
 
@@ -61,21 +58,14 @@ class Write(Operation, frozen=True):
             raise ConditionFailed
         if self.size is not None:
             content.truncate(txn, ino, self.size, now_ns)
-        if self.deferred is not None:
-            add_deferred(txn, self.deferred.block, self.deferred.data)
         for ref in self.blocks:
             extents.add_block(txn, ref)
         if self.kill_privileges:
             kill_privileges(txn, ino)
-        if self.append:
-            attr = content.append_content(txn, ino, self.pieces, now_ns)
-        else:
-            attr = content.write_content(txn, ino, 0, self.pieces, now_ns)
+        deferred = None if self.deferred is None else self.deferred.blocks
+        attr = content.write_content(txn, ino, None if self.append else 0, self.pieces, now_ns, deferred, self.mtime_ns)
         if self.deferred is not None:
             self.deferred.require(attr)
-        if self.mtime_ns is not None:
-            attr = replace(attr, mtime_ns=self.mtime_ns, ctime_ns=self.mtime_ns)
-            records.put_attr(txn, attr)
         return Done(attr)
 
 

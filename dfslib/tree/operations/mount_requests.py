@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from operator import attrgetter
+from typing import Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, Stale
@@ -13,7 +15,6 @@ from dfslib.security.acl import ACCESS_XATTR, DEFAULT_XATTR
 from dfslib.tree import keys, records
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import NewInode
-from dfslib.tree.deferred import add_deferred
 from dfslib.tree.extents import add_block
 from dfslib.tree.lookup import is_in_tree
 from dfslib.tree.operations.attributes import SetAcl, SetAttributes
@@ -27,6 +28,7 @@ from dfslib.wire.paths import check_name
 
 _PIECES_MAX: Final = 1 << 15
 """The most pieces in one write, which blocks all other commits while it runs. Mounts send a quarter of this."""
+_offset: Final = attrgetter("offset")
 
 
 def operation_of(request: wire.Operation, ino: InodeId = wire.NOTHING) -> Operation:
@@ -37,13 +39,13 @@ def operation_of(request: wire.Operation, ino: InodeId = wire.NOTHING) -> Operat
     return _OPERATIONS[type(request)](request, ino)
 
 
-class Step(NamedTuple):
+class Step(msgspec.Struct, frozen=True):
     """One operation of a mount's write-back batch, with its preconditions.
 
     `found` lists the inode that each name must refer to (NOTHING if it must not exist), so that the operation cannot
     remove, move or replace another client's entry. `file` is the file that it modifies; if that is gone, the operation
     is skipped, or fails if `named` is set. `version` is the mount's version of the file that loses the last name in
-    `found`, or 0. `deferred` are the new blocks that hold the bytes of a write.
+    `found`, or 0.
     """
 
     operation: Operation
@@ -52,7 +54,6 @@ class Step(NamedTuple):
     file: InodeId = wire.NOTHING
     version: int = 0
     named: bool = False
-    deferred: Sequence[Deferred] = ()
 
 
 class Follow(Operation, frozen=True):
@@ -86,11 +87,9 @@ class Follow(Operation, frozen=True):
                 continue
             if has_removed_trees:
                 self._require_in_tree(txn, step.operation)
-            self._require_as_found(txn, step)
-            if step.found:  # it removes a name: make that a separate event
-                txn.end_step()
-            for one in step.deferred:
-                add_deferred(txn, one.block, one.data)
+            if step.found:
+                self._require_as_found(txn, step)
+                txn.end_step()  # it removes a name: make that a separate event
             step.operation.run(txn, clamped_time(step.time_ns))
             if step.found:
                 txn.end_step()
@@ -143,8 +142,8 @@ def followed(
 ) -> Follow:
     """Convert a write-back batch into an operation, omitting opens and closes. Raises InvalidArgument, NameTooLong."""
     done = [_step(step, new_block) for step in steps if not isinstance(step.operation, wire.Open | wire.Close)]
-    blocks = [ref for commit in commits_in(steps) for ref in commit.blocks]
-    return Follow(done, _new_names(steps), is_in_time, blocks=blocks)
+    blocks = {ref.block: ref for commit in commits_in(steps) for ref in commit.blocks}
+    return Follow(done, _new_names(steps), is_in_time, blocks=list(blocks.values()))
 
 
 def commits_in(steps: Sequence[wire.Step]) -> list[wire.Commit]:
@@ -170,7 +169,7 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
     if isinstance(request, wire.Write):
         require_pieces(request.pieces)
         deferred, extents = _in_deferred_blocks(request.pieces, new_block)
-        return Step(write_of(request, extents), step.time_ns, file=step.ino, named=step.named, deferred=deferred)
+        return Step(write_of(request, extents, deferred=deferred), step.time_ns, file=step.ino, named=step.named)
     if isinstance(request, wire.Commit):
         return Step(write_of(request, request.extents), step.time_ns, file=step.ino, named=step.named)
     if isinstance(request, wire.SetAttr):
@@ -186,10 +185,11 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
 
 def _in_deferred_blocks(
     pieces: Sequence[wire.Piece], new_block: Callable[[], BlockId]
-) -> tuple[list[Deferred], list[Extent]]:
+) -> tuple[Deferred, list[Extent]]:
     """Divide the pieces among blocks of up to DEFERRED_MAX bytes, because readers fetch a deferred block whole."""
-    data, size = b"".join(piece.data for piece in pieces), wire.DEFERRED_MAX
-    blocks = [Deferred(new_block(), data[start : start + size]) for start in range(0, len(data), size)]
+    data, size = b"".join([piece.data for piece in pieces]), wire.DEFERRED_MAX
+    blocks = {new_block(): data[start : start + size] for start in range(0, len(data), size)}
+    ids = list(blocks)
     extents: list[Extent] = []
     position = 0
     for piece in pieces:
@@ -197,9 +197,9 @@ def _in_deferred_blocks(
         while offset < end:
             index, block_offset = divmod(position, size)
             length = min(end - offset, size - block_offset)
-            extents.append(Extent(offset, length, blocks[index].block, block_offset))
+            extents.append(Extent(offset, length, ids[index], block_offset))
             offset, position = offset + length, position + length
-    return blocks, extents
+    return Deferred(blocks), extents
 
 
 def write_of(
@@ -220,7 +220,7 @@ def require_pieces(pieces: Sequence[wire.Piece] | Sequence[Extent]) -> None:
     """Raise InvalidArgument if a write has too many pieces or a negative offset."""
     if len(pieces) > _PIECES_MAX:
         raise InvalidArgument(f"a write must have at most {_PIECES_MAX} pieces")
-    if any(piece.offset < 0 for piece in pieces):
+    if min(map(_offset, pieces), default=0) < 0:
         raise InvalidArgument("the offset must not be negative")
 
 

@@ -43,7 +43,7 @@ class Uploads(Protocol):
     def uploaded(
         self, steps: list[wire.Step], files: Mapping[InodeId, Attr]
     ) -> AbstractAsyncContextManager[list[wire.Step]]:
-        """Store the large writes on the datanodes' disks, and yield the steps with a `Commit` in place of each.
+        """Store large or many writes on the datanodes' disks, and yield the steps with a `Commit` in place of each.
 
         `files` has the attributes of the written files. The block is abandoned if the body raises. Raises DfsError.
         """
@@ -271,7 +271,7 @@ class OperationQueue:
             self._flusher, self._may_upload = None, True
 
     async def _send_batch(self, steps: list[wire.Step]) -> None:
-        """Like `follow`, but send large writes straight to the datanodes.
+        """Like `follow`, but send large or many writes straight to the datanodes.
 
         If that fails, the namenode keeps their bytes until the datanodes accept them. Programs have closed these files,
         so they must not be lost, and waiting would also hold up the removals that free space.

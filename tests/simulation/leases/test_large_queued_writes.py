@@ -11,10 +11,11 @@ from unittest.mock import patch
 import pytest
 
 from dfslib.errors import DfsError
-from dfslib.model import ROOT, InodeId
+from dfslib.model import ROOT, InodeId, parse_block
 from dfslib.namenode.operations.queries import ReadDeferred
 from dfslib.namenode.sessions.session import Session
 from dfslib.peer.blocks.datanodes import Datanodes
+from dfslib.transfer.block_file import decode_footer
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.vfs.filesystem import AttrUpdate, LockOwner
 from dfslib.wire.session import STEP_BYTES_MAX
@@ -69,6 +70,34 @@ async def test_large_files_share_a_block_that_the_mount_uploads(scene: Scene) ->
         (block,) = blocks(datanode).values()
         assert block.read_bytes().startswith(b"".join(map(content, sizes)))
     await require_stored(scene, own, sizes)
+
+
+@scenario(2)
+async def test_many_small_files_are_uploaded_as_one_block_that_names_them(scene: Scene) -> None:
+    own, other, directory = await own_directory(scene)
+    await copy(scene, own, directory, sizes := range(100, 140))
+    await sleep(0.2)
+    ((block, path),) = blocks(scene.datanodes[0]).items()
+    stored = path.read_bytes()
+    origins = decode_footer(parse_block(block), stored, len(stored)).origins
+    for size, origin in zip(sizes, origins, strict=True):
+        assert stored[origin.block_offset : origin.block_offset + origin.length] == content(size)
+        assert (
+            origin.ino
+            == (await scene.world.run(other.process, other.vfs.lookup(caller(), directory, b"%d" % size))).ino
+        )
+    await require_stored(scene, own, sizes)
+    assert list(blocks(scene.datanodes[0])) == [block]
+
+
+@scenario(2)
+async def test_many_small_files_wait_only_once_and_briefly_for_hung_datanodes(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+    with patch.object(Datanodes, "put", lambda *_, sync: Event().wait()):
+        for sizes, limit_s in ((range(100, 140), 1), (range(140, 180), 0.2)):
+            await copy(scene, own, directory, sizes)
+            await scene.world.run(own.process, own.vfs._writeback.until_flushed(limit_s=limit_s))
+    await require_stored(scene, own, range(100, 180))
 
 
 @scenario(2)

@@ -54,7 +54,7 @@ class Tree:
 CHANGES: dict[str, Callable[[Txn, Tree], object]] = {
     "replace": lambda txn, tree: content.replace_content(txn, tree.file, 0, [], 4),
     "write": lambda txn, tree: content.write_content(txn, tree.file, 5, [Extent(0, 9, BlockId(1))], 4),
-    "append": lambda txn, tree: content.append_content(txn, tree.file, [Extent(0, 9, BlockId(1))], 4),
+    "append": lambda txn, tree: content.write_content(txn, tree.file, None, [Extent(0, 9, BlockId(1))], 4),
     "truncate": lambda txn, tree: content.truncate(txn, tree.file, 10, 4),
     "punch": lambda txn, tree: content.punch(txn, tree.file, 10, 20, 4),
     "copy into": lambda txn, tree: content.copy_range(txn, content.Range(tree.file, 0, 9), tree.file, 50, 4),

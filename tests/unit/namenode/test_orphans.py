@@ -84,7 +84,7 @@ def test_an_open_file_is_kept_until_it_is_closed(remove: Callable[[Txn], None]) 
     attr = tree.engine.read(lambda txn: records.get_attr(txn, tree.ino))
     assert (attr.nlink, attr.size) == (0, 100)
     # It is written and read on as before.
-    grown = tree.run(lambda txn: content.append_content(txn, tree.ino, [Extent(0, 50, BLOCK)], 10))
+    grown = tree.run(lambda txn: content.write_content(txn, tree.ino, None, [Extent(0, 50, BLOCK)], 10))
     assert grown.size == 150
     assert tree.free() == 1
     with pytest.raises(NotFound):

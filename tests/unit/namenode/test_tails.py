@@ -56,7 +56,7 @@ def test_pieces_are_merged_only_at_the_end_where_readers_expect_it(lengths: list
         ino = create(txn, ROOT, b"log", NewInode(type=FileType.FILE, mode=0o644), 1).ino
         for number, length in enumerate(lengths, 1):
             extents.add_block(txn, BlockRef(BlockId(number), length, 0, (NodeId("n"),)))
-            content.append_content(txn, ino, [Extent(0, length, BlockId(number))], 2)
+            content.write_content(txn, ino, None, [Extent(0, length, BlockId(number))], 2)
         return len(tail_of(txn, keys.chunk(ino, 0)))
 
     assert asyncio.run(MemoryEngine(EXECUTOR).transact(append_all)) == moved

@@ -137,7 +137,9 @@ class OneFile:
     def recently_failed(self) -> list[NodeId]:
         return []
 
-    async def put(self, grant: wire.BlockGrant, pieces: Sequence[Buffer], *, sync: bool) -> GrantedBody:
+    async def put(
+        self, grant: wire.BlockGrant, pieces: Sequence[Buffer], origins: object, *, sync: bool
+    ) -> GrantedBody:
         await self._under_way("put")
         data = b"".join(pieces)
         self._blocks[grant.block] = data

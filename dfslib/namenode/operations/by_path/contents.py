@@ -20,7 +20,6 @@ from dfslib.model import Attr, BlockRef, Extent, InodeId
 from dfslib.namenode.operations.by_path.multipart import SLOT_BYTES, find_upload, slot_of
 from dfslib.security.modes import READ, require
 from dfslib.tree import content, extents, records
-from dfslib.tree.deferred import add_deferred
 from dfslib.tree.operations.contents import Deferred
 from dfslib.tree.operations.operation import Done, Operation, user_of
 from dfslib.tree.operations.places import ByPath
@@ -45,11 +44,11 @@ class Content(msgspec.Struct, frozen=True):
     upload: Attr | None = None
     ends: InodeId | None = None
 
-    def add_blocks(self, txn: Txn) -> None:
-        if self.deferred is not None:
-            add_deferred(txn, self.deferred.block, self.deferred.data)
+    def add_blocks(self, txn: Txn) -> extents.NewData | None:
+        """Record the blocks on datanodes, and return the deferred ones, which are added with their extents."""
         for block in self.blocks:
             extents.add_block(txn, block)
+        return None if self.deferred is None else self.deferred.blocks
 
     def as_extents(self, txn: ReadTxn) -> Content:
         """Return the same content without `upload`, for a write into an existing file."""

@@ -53,8 +53,7 @@ def write_file(
     if new.upload is not None:
         attr = content.adopt_content(txn, attr.ino, new.size, new.upload, now_ns)
     elif new.size or old is not None:
-        new.add_blocks(txn)
-        attr = content.replace_content(txn, attr.ino, new.size, new.pieces, now_ns)
+        attr = content.replace_content(txn, attr.ino, new.size, new.pieces, now_ns, new.add_blocks(txn))
     if new.deferred is not None:
         new.deferred.require(attr)
     if new.ends is not None:

@@ -80,8 +80,7 @@ class WritePart(Store, frozen=True, kw_only=True):
             if (acl := acl_of_write(txn, settings.acl, self.content)) is not settings.acl:
                 multipart.put_settings(txn, file.ino, replace(settings, acl=acl))
             multipart.put_part(txn, file.ino, replace(self.part, time_ns=now_ns))
-        new.add_blocks(txn)
-        attr = content.write_content(txn, file.ino, self.offset, new.pieces, now_ns)
+        attr = content.write_content(txn, file.ino, self.offset, new.pieces, now_ns, new.add_blocks(txn))
         if new.deferred is not None:
             new.deferred.require(attr)
         if new.ends is not None:
