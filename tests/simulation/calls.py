@@ -67,15 +67,20 @@ async def _measure(scene):
     workloads = _http_workloads(scene) | await _mount_workloads(scene, mount)
     await asyncio.sleep(_BACKGROUND_S)
     idle, idle_s = await _count(lambda: asyncio.sleep(0))
+    # Without the child process that writes checkpoints, whose work would fall on whichever operation runs then.
+    roles = {scene.namenode.process: "namenode", mount.process: "mount"}
+    roles |= {datanode.process: "datanode" for datanode in scene.datanodes}
     costs = {}
     for name in OPERATIONS:
         calls, took_s = await _count(workloads[name])
         costs[name] = {role: Counter() for role in ROLES}
-        for process, code in calls | idle:
-            role, path = process.name.rstrip("0123456789"), code.co_filename.removeprefix(f"{FOLDER}/")
-            if role in ROLES and not path.startswith("tests/") and code.co_name not in _COMPREHENSIONS:
-                extra = calls[process, code] - idle[process, code] * took_s / idle_s
-                costs[name][role][path.rpartition("-packages/")[2], code.co_qualname] += extra / _REPEATS
+        for key in calls | idle:
+            process, code, is_generated = key
+            path = code.co_filename.removeprefix(f"{FOLDER}/").rpartition("-packages/")[2]
+            is_call = is_generated or code.co_name not in _COMPREHENSIONS
+            if process in roles and is_call and not path.startswith("tests/"):
+                function = f"{code.co_qualname} (constructors)" if is_generated else code.co_qualname
+                costs[name][roles[process]][path, function] += (calls[key] - idle[key] * took_s / idle_s) / _REPEATS
     return costs
 
 
@@ -85,7 +90,8 @@ async def _count(work):
 
     def on_event(frame, event, _):
         if event == "call":
-            calls[CURRENT.get(), frame.f_code] += 1
+            is_generated = frame.f_code.co_filename == "<string>"  # such as the constructor of a NamedTuple
+            calls[CURRENT.get(), (frame.f_back if is_generated else frame).f_code, is_generated] += 1
 
     loop = asyncio.get_running_loop()
     began_s = loop.time()
