@@ -24,9 +24,11 @@ class RequestPath(msgspec.Struct, frozen=True):
 def parse_target(encoded: str) -> RequestPath:
     """Parse a percent-encoded path. Raises InvalidArgument, NameTooLong."""
     text = "/" + display(encoded).lstrip("/")
-    with naming(text):
-        names, must_be_dir = split_path(encoded)
-        return RequestPath(TreePath(names, must_be_dir), text)
+    try:
+        return RequestPath(TreePath(*split_path(encoded)), text)
+    except DfsError as error:
+        error.path = error.path or text
+        raise
 
 
 class naming:  # noqa: N801 - as contextlib.suppress

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeVar
 
-from dfslib.errors import AccessDenied, Exported, NotFound
+from dfslib.errors import AccessDenied, DfsError, Exported, NotFound
 from dfslib.model import Attr, Entry, InodeId
 from dfslib.namenode.operations.by_path.exclusive_leases import DirectoryLeases, held_along
 from dfslib.namenode.operations.by_path.exported import ExportClient, ExportedEntry, ExportPath
@@ -20,7 +20,7 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import FindUsable, GetAttr, ListXattrs
 from dfslib.namenode.operations.service import Service
-from dfslib.tree.lookup import TreePath
+from dfslib.tree.lookup import TreePath, resolve
 from dfslib.tree.operations.operation import Query
 from dfslib.tree.operations.places import ByPath, followed, name_itself, unfollowed
 from dfslib.tree.operations.targets import RequestPath, naming
@@ -68,6 +68,28 @@ class Paths:
         """
         await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
         return ClientPath(self._service, self._exports, self._listings, who, target)
+
+    async def find(
+        self, who: Principal, target: RequestPath, *, follow: bool = True, is_deep: bool = False
+    ) -> tuple[ClientPath, Attr, ExportPath | None]:
+        """Open a path, and return it with the result of `ClientPath.find`.
+
+        Most lookups end at a file or at nothing, and search no leased directory. One walk then shows both.
+        """
+        path = ClientPath(self._service, self._exports, self._listings, who, target)
+        if self._leases.directories():
+            searched: set[InodeId] = set()
+            place = ByPath(target, lambda txn, _: resolve(txn, target.path, follow=follow, searched=searched))
+            try:
+                attr = path.look(GetAttr(place))
+                if not attr.is_dir and not self._leases.held_by_others(None, searched):
+                    return path, attr, None
+            except DfsError as error:
+                if isinstance(error, NotFound) and not self._leases.held_by_others(None, searched):
+                    error.path = target.text
+                    raise
+            await self.recall([target.path], is_deep=is_deep)
+        return path, *await path.find(follow=follow)
 
     @property
     def has_exclusive_leases(self) -> bool:

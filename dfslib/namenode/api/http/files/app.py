@@ -10,10 +10,11 @@ from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotADirectory
 from dfslib.model import Attr, FileType
+from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.api.http.files.changes import ChangeRoutes
 from dfslib.namenode.api.http.files.downloads import Downloads, file_name, not_modified
 from dfslib.namenode.api.http.files.listing import answer_entries, answer_page
-from dfslib.namenode.api.http.files.parsing import open_path
+from dfslib.namenode.api.http.files.parsing import split_url
 from dfslib.namenode.api.page.listing import answer_listing, wants_html
 from dfslib.namenode.operations.by_path.exported import ExportPath
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
@@ -52,28 +53,28 @@ class FileRoutes:
 
     async def head(self, request: web.Request) -> web.StreamResponse:
         """Return the headers that a GET would finally get, without the redirect."""
-        path, query = await self._open(request)
-        target = path.target
+        target, query = split_url(request)
         params = Params(query, allowed("GET", routes.FS)) if query else None
         if params and not _REPRESENTATION.isdisjoint(params.values):
-            return await self._get(request, path, params)
-        attr, _ = await path.find(follow=params.flag("follow", True) if params else True)
+            return await self.get(request)
+        follow = params.flag("follow", True) if params else True
+        _, attr, _ = await self._paths.find(principal_of(request), target, follow=follow)
         if (known := not_modified(request, target, attr)) is not None:
             return known
         kind = content_type(file_name(target)) if attr.type is FileType.FILE else _JSON
         return web.Response(headers=attr_headers(attr) | {"Content-Type": kind})
 
     async def get(self, request: web.Request) -> web.StreamResponse:
-        path, query = await self._open(request)
-        return await self._get(request, path, Params(query, allowed("GET", routes.FS)))
+        target, query = split_url(request)
+        params = Params(query, allowed("GET", routes.FS))
+        follow, is_deep = params.flag("follow", True), params.raw("archive") is not None
+        found = await self._paths.find(principal_of(request), target, follow=follow, is_deep=is_deep)
+        return await self._get(request, *found, params)
 
-    async def _open(self, request: web.Request) -> tuple[ClientPath, str]:
-        is_deep = "?" in request.raw_path and "archive" in request.query  # parsing even an empty query takes time
-        return await open_path(self._paths, request, is_deep=is_deep)
-
-    async def _get(self, request: web.Request, path: ClientPath, params: Params) -> web.StreamResponse:
+    async def _get(
+        self, request: web.Request, path: ClientPath, attr: Attr, elsewhere: ExportPath | None, params: Params
+    ) -> web.StreamResponse:
         target = path.target
-        attr, elsewhere = await path.find(follow=params.flag("follow", True))
         if params.raw("op") is not None:
             return await self._get_xattrs(request, path, attr, elsewhere, params)
         if (known := not_modified(request, target, attr)) is not None:
@@ -92,12 +93,12 @@ class FileRoutes:
 
     async def browse(self, request: web.Request) -> web.StreamResponse:
         """Handle `/browse/PATH`: list a directory as plain HTML for any client, and serve a file as `/fs/PATH` does."""
-        path, query = await self._open(request)
+        target, query = split_url(request)
         params = Params(query, frozenset())
-        attr, elsewhere = await path.find()
+        path, attr, elsewhere = await self._paths.find(principal_of(request), target)
         if attr.is_dir:
             return await self._browse_directory(request, path, attr, elsewhere)
-        return await self._get(request, path, params)
+        return await self._get(request, path, attr, elsewhere, params)
 
     async def _browse_directory(
         self, request: web.Request, path: ClientPath, attr: Attr, elsewhere: ExportPath | None
