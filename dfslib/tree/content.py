@@ -145,25 +145,29 @@ def read_some(
     return found, None
 
 
-def release_content(txn: Txn, ino: InodeId, limit: int) -> bool:
-    """Free up to `limit` extents of an orphan that is being deleted, and return whether none are left.
+def release_content(txn: Txn, orphans: Sequence[InodeId], limit: int) -> InodeId | None:
+    """Free up to `limit` extents of orphans that are being deleted, in inode order. Return the first with some left.
 
     A partly freed file is still consistent, and `require_whole` hides it from readers.
     """
-    freed, is_all = 0, True
-    for start, old in records.scan_pages(txn, ino):
-        freed -= extents.store(txn, [extents.Edit(ino, {start: old}, old[limit:])])
-        if len(old) > limit:
-            is_all = False
+    edits: list[extents.Edit] = []
+    unfinished = None
+    for ino, key, value in records.scan_owned(txn, keys.chunks, orphans):
+        page = records.decode_page(value)
+        edits.append(extents.Edit(ino, {keys.page_start(key): page}, page[limit:]))
+        if len(page) > limit:
+            unfinished = ino
             break
-        limit -= len(old)
-    if freed:
-        records.add_totals(txn, bytes=-freed)
-    if not is_all:
-        file = records.get_attr(txn, ino)
+        limit -= len(page)
+    if unfinished is not None:
+        own = [edit for edit in edits if edit.ino == unfinished]
+        freed = sum(extents.allocated(extents.in_pages(one.old)) - extents.allocated(one.new) for one in own)
+        file = records.get_attr(txn, unfinished)
         records.put_attr(txn, replace(file, allocated=file.allocated - freed, version=file.version + 1))
-        records.put_state(txn, keys.orphan(ino), _FREED_IN_PART)
-    return is_all
+        records.put_state(txn, keys.orphan(unfinished), _FREED_IN_PART)
+    if grown := extents.store(txn, edits):
+        records.add_totals(txn, bytes=grown)
+    return unfinished
 
 
 def require_whole(txn: ReadTxn, file: Attr) -> None:

@@ -121,7 +121,7 @@ def join(extents: Sequence[Extent]) -> list[Extent]:
         if (
             last is not None
             and last.block == extent.block
-            and last.end == extent.offset
+            and last.offset + last.length == extent.offset
             and last.block_offset + last.length == extent.block_offset
         ):
             joined[-1] = Extent(last.offset, last.length + extent.length, last.block, last.block_offset)
@@ -284,8 +284,8 @@ def _apply(txn: Txn, edits: Iterable[Edit]) -> dict[BlockId, _Use]:
 
 def _paginate(starts: list[int], extents: list[Extent]) -> Pages:
     """Distribute extents over the pages at `starts`. Long pages are split, short ones merged and empty ones dropped."""
-    if len(starts) == 1 and 0 < len(extents) <= _PAGE_EXTENTS:
-        return {starts[0]: extents}
+    if len(starts) == 1 and len(extents) <= _PAGE_EXTENTS:
+        return {starts[0]: extents} if extents else {}
     pages: Pages = {}
     page: list[Extent] = []
     at = 0
@@ -321,7 +321,7 @@ def _list_pages(txn: Txn, ino: InodeId, old: Pages, new: Pages) -> None:
     index = keys.chunk_of(first)
     base, before = index * BLOCK_SIZE, records.get_page_offsets(txn, ino, index)
     at = bisect_left(before, first - base)
-    offsets = [*before[:at], *(start - base for start in new), *before[at + len(old) :]]
+    offsets = [*before[:at], *[start - base for start in new], *before[at + len(old) :]]
     if offsets[:1] != [0]:
         offsets.insert(0, 0)
     if offsets != before:
@@ -352,6 +352,7 @@ def _account(txn: Txn, block: BlockId, record: BlockRecord, use: _Use) -> None:
     if use.files_differ:  # the replica target may have changed
         holders.queue_for_repair(txn, block, changed)
     if use.shrunk_in and record.size >= _LARGE_BLOCK_BYTES and is_wasteful(changed) and not is_wasteful(record):
-        for ino in sorted(use.shrunk_in):
-            for index in sorted({keys.chunk_of(start) for _, start in records.scan_references(txn, block, ino)}):
-                records.put_state(txn, keys.fragmented(ino, index), txn.number)
+        only = min(use.shrunk_in) if len(use.shrunk_in) == 1 else None
+        pages = [page for page in records.scan_references(txn, block, only) if page[0] in use.shrunk_in]
+        for ino, index in sorted({(ino, keys.chunk_of(start)) for ino, start in pages}):
+            records.put_state(txn, keys.fragmented(ino, index), txn.number)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 from crc32c import crc32c
@@ -29,6 +29,8 @@ from dfslib.model import (
 from dfslib.tree import keys
 from dfslib.tree.transactions.engine import CHECKSUMS, DamagedMetadata, ReadTxn, Txn, prefix_end
 from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
+
+N = TypeVar("N", InodeId, BlockId)
 
 _SKIPPED_MAX: Final = 4
 """The most unwanted keys that a scan skips before it seeks instead. A seek costs as much as a few keys."""
@@ -407,26 +409,29 @@ def scan_users(txn: ReadTxn, block: BlockId) -> Iterator[InodeId]:
 
 
 def find_references(txn: ReadTxn, blocks: Iterable[BlockId]) -> set[tuple[InodeId, int]]:
-    """Return the inode and the start of each page that uses any of the blocks.
+    """Return the inode and the start of each page that uses any of the blocks."""
+    return {keys.reference_target(key) for _, key, _ in scan_owned(txn, keys.references, blocks)}
 
-    Blocks created in sequence are adjacent in the store, so one scan covers them.
+
+def scan_owned(txn: ReadTxn, prefix: Callable[[N], bytes], owners: Iterable[N]) -> Iterator[tuple[N, bytes, bytes]]:
+    """Yield the owner, the key and the value of all keys that begin with the `prefix` of an inode or block, in order.
+
+    Those that were created in sequence are adjacent in the store, so one scan covers them.
     """
-    found: set[tuple[InodeId, int]] = set()
-    wanted = set(blocks)
+    wanted = {prefix(owner): owner for owner in owners}
     in_order = sorted(wanted)
     at = 0
     while at < len(in_order):
         skipped = 0
-        for key, _ in txn.scan(keys.references(in_order[at]), prefix_end(keys.references(in_order[-1]))):
-            if (block := keys.owner(key)) in wanted:
-                found.add(keys.reference_target(key))
+        for key, value in txn.scan(in_order[at], prefix_end(in_order[-1])):
+            if (owner := wanted.get(key[: keys.OWNER_END])) is not None:
+                yield owner, key, value
                 skipped = 0
             elif (skipped := skipped + 1) > _SKIPPED_MAX:
-                at = bisect_left(in_order, block)
+                at = bisect_left(in_order, key)
                 break
         else:
             break
-    return found
 
 
 def get_totals(txn: ReadTxn) -> Totals:

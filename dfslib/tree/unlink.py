@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Container
-from functools import cache, partial
 from itertools import islice
 from typing import Final
 
@@ -23,12 +22,10 @@ from dfslib.tree.content import release_content
 from dfslib.tree.immutable import require_mutable, require_none_below
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
-_WRITES_MAX: Final = 20_000
-"""A transaction that has written this many keys frees no further file. A thousand one-block files need fewer."""
 _EXTENTS_MAX: Final = 1000
-"""Extents of one file freed per transaction: about 30 ms of the writer thread if each has its own block."""
+"""Extents freed per transaction: about 30 ms of the writer thread if each has its own block."""
 _XATTRS_MAX: Final = 2000
-"""Extended attributes of one file freed per transaction. A multipart upload has one for each of up to 10,000 parts."""
+"""Extended attributes freed per transaction. A multipart upload has one for each of up to 10,000 parts."""
 
 
 def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
@@ -129,10 +126,16 @@ def drop_link(txn: Txn, attr: Attr, now_ns: int) -> None:
 
 def closed_orphans(txn: ReadTxn, limit: int, is_open: Container[InodeId]) -> list[InodeId]:
     """Return up to `limit` orphans that are neither open, unfinished uploads, nor kept for a volume."""
-    orphans = (InodeId(number) for number, _ in records.scan_state(txn, keys.ORPHANS))
-    closed = (ino for ino in orphans if ino not in is_open and txn.get(keys.upload(ino)) is None)
-    kept = cache(partial(volumes.kept_orphans, txn))  # most calls find no orphan
-    return list(islice((ino for ino in closed if ino not in kept()), limit))
+    found: list[InodeId] = []
+    kept: Container[InodeId] | None = None  # read late, because most calls find no orphan
+    for key, _ in txn.scan(keys.ORPHANS, prefix_end(keys.ORPHANS)):
+        if len(found) == limit:
+            break
+        if (ino := InodeId(keys.state_id(key))) not in is_open and txn.get(keys.upload(ino)) is None:
+            kept = volumes.kept_orphans(txn) if kept is None else kept
+            if ino not in kept:
+                found.append(ino)
+    return found
 
 
 def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Container[InodeId] | None = None) -> int:
@@ -141,29 +144,33 @@ def free_orphans(txn: Txn, limit: int, is_open: Container[InodeId], among: Conta
     The count includes a file so large that part of it is left for the next call. If `among` is given, only those files
     are freed.
     """
-    done = 0
-    for ino in closed_orphans(txn, limit, is_open):
-        if len(txn.writes) > _WRITES_MAX:
-            break
-        if among is None or ino in among:
-            done += 1
-            if not free_orphan(txn, ino):
-                break
-    return done
+    orphans = [ino for ino in closed_orphans(txn, limit, is_open) if among is None or ino in among]
+    return min(_free(txn, orphans) + 1, len(orphans))
 
 
 def free_orphan(txn: Txn, ino: InodeId) -> bool:
     """Free a file that has no name. False if it is so large that a part is left for another transaction."""
-    for count, (key, _) in enumerate(txn.scan(keys.xattrs(ino), prefix_end(keys.xattrs(ino)))):
+    return _free(txn, [ino]) == 1
+
+
+def _free(txn: Txn, orphans: list[InodeId]) -> int:
+    """Free as many of the sorted orphans as one transaction may, and return the number that are gone.
+
+    They are freed together, because small files share blocks, whose records then change only once.
+    """
+    for count, (ino, key, _) in enumerate(records.scan_owned(txn, keys.xattrs, orphans)):
         if count == _XATTRS_MAX:
-            return False
+            orphans = orphans[: orphans.index(ino)]
+            break
         txn.delete(key)
-    if not release_content(txn, ino, _EXTENTS_MAX):
-        return False
-    records.delete_attr(txn, ino)
-    records.add_totals(txn, files=-1)
-    txn.delete(keys.orphan(ino))
-    return True
+    if (unfinished := release_content(txn, orphans, _EXTENTS_MAX)) is not None:
+        orphans = orphans[: orphans.index(unfinished)]
+    for ino in orphans:
+        records.delete_attr(txn, ino)
+        txn.delete(keys.orphan(ino))
+    if orphans:
+        records.add_totals(txn, files=-len(orphans))
+    return len(orphans)
 
 
 def _delete_directory(txn: Txn, attr: Attr) -> None:

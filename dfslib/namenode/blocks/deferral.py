@@ -13,7 +13,7 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from functools import partial
-from itertools import groupby
+from itertools import chain, groupby
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -299,13 +299,13 @@ class Deferral:
         pieces = pieces_of(txn, deferred)
         by_copies: dict[int, list[UsedPiece]] = {}
         paths: dict[InodeId, bytes] = {}
-        in_order = sorted((p for used in pieces.values() for p in used), key=attrgetter("ino", "offset"))
+        in_order = sorted(chain.from_iterable(pieces.values()), key=attrgetter("ino", "offset"))
         for owner, of_file in groupby(in_order, attrgetter("ino")):
             paths[owner] = self._paths.get(owner, b"")
             copies = self._writer.copies(records.get_attr(txn, owner).replication)
             by_copies.setdefault(copies, []).extend(of_file)
         batches = [
-            _Batch(batch, b"".join(deferred[piece.block][piece.start : piece.end] for piece in batch), copies)
+            _Batch(batch, b"".join([deferred[piece.block][piece.start : piece.end] for piece in batch]), copies)
             for copies, of_kind in by_copies.items()
             for batch in _batches(of_kind, paths)
         ]
@@ -317,12 +317,12 @@ def _batches(pieces: list[UsedPiece], paths: Mapping[InodeId, bytes]) -> Iterato
     size = origins = 0
     for piece in pieces:
         origin = len(paths[piece.ino]) + ORIGIN_OVERHEAD
-        is_full = size + piece.size > _BATCH_BYTES or origins + origin > MAX_ORIGIN_BYTES
+        is_full = size + (more := piece.size) > _BATCH_BYTES or origins + origin > MAX_ORIGIN_BYTES
         if batch and (is_full or len(batch) == _BATCH_PIECES):
             yield batch
             batch, size, origins = [], 0, 0
         batch.append(piece)
-        size += piece.size
+        size += more
         origins += origin
     if batch:
         yield batch

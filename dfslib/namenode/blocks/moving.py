@@ -9,11 +9,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from itertools import accumulate, groupby
 from operator import attrgetter, itemgetter
 from types import MappingProxyType
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
+
+import msgspec
+from msgspec.structs import replace
 
 from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, Extent, InodeId, NodeId, Origin
 from dfslib.tree import extents, records
@@ -27,7 +30,7 @@ PIECES_MAX: Final = 1000
 """The most separate file ranges in a new block, limited by the size of the header that lists its origins."""
 
 
-class UsedPiece(NamedTuple):
+class UsedPiece(msgspec.Struct, frozen=True):
     """A live byte range of an old block, and the file and offset that use it."""
 
     block: BlockId
@@ -41,7 +44,7 @@ class UsedPiece(NamedTuple):
         return self.end - self.start
 
 
-class _Moved(NamedTuple):
+class _Moved(msgspec.Struct, frozen=True, order=True):
     """The offset `to` in the new block of bytes [start, end) of an old block."""
 
     start: int
@@ -103,7 +106,7 @@ class Mover:
         used = False
         try:
             confirmed, ranges = await self._confirm(ref, data, copies), _ranges(pieces, by_offset=bool(within))
-            suffices = partial(self._suffices, copies)
+            suffices = cache(partial(self._suffices, copies))
             await self._engine.transact(lambda txn: _repoint(txn, confirmed, ranges, within, suffices), MOVING)
             used = True
         finally:
@@ -126,14 +129,14 @@ def pieces_of(txn: ReadTxn, blocks: Iterable[BlockId]) -> dict[BlockId, list[Use
         for extent in records.get_page(txn, ino, page):
             if (used := wanted.get(extent.block)) is not None:
                 used.append(piece_of(ino, extent))
-    return {block: _merged(used) for block, used in wanted.items()}
+    return {block: _merged(used) if len(used) > 1 else used for block, used in wanted.items()}
 
 
 def _merged(pieces: list[UsedPiece]) -> list[UsedPiece]:
     merged: list[UsedPiece] = []
-    for piece in sorted(pieces, key=lambda piece: piece.start):
+    for piece in sorted(pieces, key=_start):
         if merged and piece.start <= merged[-1].end:
-            merged[-1] = merged[-1]._replace(end=max(merged[-1].end, piece.end))
+            merged[-1] = replace(merged[-1], end=max(merged[-1].end, piece.end))
         else:
             merged.append(piece)
     return merged
@@ -160,7 +163,7 @@ def _ranges(pieces: Sequence[UsedPiece], *, by_offset: bool) -> dict[_Source, li
 
 def _with_offsets(pieces: Sequence[UsedPiece]) -> Iterator[tuple[UsedPiece, int]]:
     """Pair each piece with its offset in the concatenation of all pieces."""
-    return zip(pieces, accumulate((piece.size for piece in pieces), initial=0), strict=False)
+    return zip(pieces, accumulate([piece.end - piece.start for piece in pieces], initial=0), strict=False)
 
 
 def _repoint(
@@ -174,13 +177,19 @@ def _repoint(
     is left to the next round of deferral.py.
     """
     extents.add_block(txn, ref)
-    places = within or [
-        Range(ino, page, page + 1) for ino, page in records.find_references(txn, (block for block, _ in ranges))
-    ]
+    if within:
+        places = [(span.ino, span.start, span.end) for span in within]
+    else:
+        places = [(ino, page, page + 1) for ino, page in records.find_references(txn, [block for block, _ in ranges])]
 
     def moved(extent: Extent) -> Extent:
-        found = ranges.get((extent.block, extent.offset - extent.block_offset if within else 0))
-        return extent if found is None else _moved(extent, found, ref.block)
+        """Return the extent pointed at the new block if one of the copied ranges contains it, or else unchanged."""
+        start = extent.block_offset
+        found = ranges.get((extent.block, extent.offset - start if within else 0), ())
+        index = bisect_right(found, start, key=_start) - 1
+        if index >= 0 and start + extent.length <= (copied := found[index]).end:
+            return Extent(extent.offset, extent.length, ref.block, copied.to + start - copied.start)
+        return extent
 
     edges = {edge for span in within for edge in (span.start, span.end)}
 
@@ -188,7 +197,7 @@ def _repoint(
         """Yield the edits lazily, because there may be thousands of pages."""
         for ino, spans in groupby(sorted(places), itemgetter(0)):
             if (attr := records.find_attr(txn, ino)) is not None and suffices(attr.replication):
-                for pages in extents.page_runs(txn, ino, ((span.start, span.end) for span in spans)):
+                for pages in extents.page_runs(txn, ino, [span[1:] for span in spans]):
                     old = extents.in_pages(pages)
                     if (new := extents.join(list(map(moved, extents.split_at(old, edges))))) != old:
                         yield extents.Edit(ino, pages, new)
@@ -218,12 +227,3 @@ def move_to_shards(txn: Txn, stripe: Stripe, indexes: Iterable[int]) -> None:
                 yield extents.Edit(ino, pages, [new for old in extents.in_pages(pages) for new in moved(old)])
 
     extents.store_moved(txn, edits())
-
-
-def _moved(extent: Extent, ranges: Sequence[_Moved], new: BlockId) -> Extent:
-    """Return the extent pointed at the new block if one of the sorted `ranges` contains it, or else unchanged."""
-    start = extent.block_offset
-    index = bisect_right(ranges, start, key=_start) - 1
-    if index >= 0 and start + extent.length <= (copied := ranges[index]).end:
-        return Extent(extent.offset, extent.length, new, copied.to + start - copied.start)
-    return extent

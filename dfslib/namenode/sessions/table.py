@@ -426,7 +426,7 @@ class Sessions:
     def __contains__(self, ino: object) -> bool:
         """Return whether a file may be open on any mount. The garbage collector calls this from another thread."""
         # The order matters: a new file is added to `_opens` before it stops being kept.
-        if isinstance(ino, int) and any(ino > last for last in self._kept_above[:1]):
+        if self._kept_above and isinstance(ino, int) and any(ino > last for last in self._kept_above[:1]):
             return True
         return self._loop is None or self._waiting_for_old or ino in self._opens or ino in self.unreported_opens
 

@@ -26,7 +26,7 @@ class UnreportedOpens:
 
     def __contains__(self, ino: object) -> bool:
         """Return whether a mount may have this inode open without having reported it. Safe from any thread."""
-        return any(ino in files for files in list(self._files.values()))
+        return bool(self._files) and any(ino in files for files in list(self._files.values()))
 
     def went_silent(self, holder: Holder) -> None:
         """Record that a session has gone silent. It may have open any file on which it had a lease."""

@@ -114,6 +114,24 @@ def test_orphans_are_freed_in_batches() -> None:
     assert [tree.run(lambda txn: free_orphans(txn, 2, ())) for _ in range(4)] == [2, 2, 1, 0]
 
 
+def test_orphans_among_live_files_are_freed_together_up_to_the_limit_of_extents() -> None:
+    tree = Tree()
+    pieces = [Extent(2 * number, 1, BLOCK) for number in range(300)]
+
+    def fill(txn: Txn) -> None:
+        for number in range(40):
+            ino = create(txn, ROOT, b"%d" % number, FILE, 1).ino
+            content.replace_content(txn, ino, 600, pieces, 2)
+            set_xattr(txn, ino, b"user.x", b"1", 3)
+            if number in (0, 1, 20, 22, 39):
+                unlink(txn, ROOT, b"%d" % number, 4)
+
+    tree.run(fill)
+    assert [tree.free() for _ in range(3)] == [4, 2, 0]
+    assert tree.engine.read(records.get_totals) == records.Totals(36, 1, 100 + 35 * 300)
+    assert tree.engine.read(lambda txn: len(list(txn.scan(keys.XATTRS, b"y")))) == 36
+
+
 def with_large_orphan(apart_bytes: int) -> Tree:
     """Its file had 2,500 blocks of a byte, so far apart."""
     tree = Tree()
