@@ -12,6 +12,7 @@ at most 1 % of the limit, which bounds the overshoot.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -27,6 +28,7 @@ from dfslib.wire.quotas import UNLIMITED, Amount, ClaimQuota
 _SPARE_DIVISOR: Final = 100
 _LIVE_END: Final = keys.inode(InodeId(FIRST_SNAPSHOT_INODE))
 _NOTHING: Final = Usage()
+_counted: Final = attrgetter("project", "allocated", "nlink")
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True):
@@ -52,14 +54,13 @@ def plus(usage: Usage, attr: Attr, sign: int = 1) -> Usage:
 
 
 def _written(txn: Txn) -> Iterator[tuple[Attr | None, Attr | None]]:
-    """Yield the old and new attributes of each live inode that the transaction has written."""
+    """Yield the old and new attributes of each live inode whose part in a project's usage has changed."""
     for key, value in txn.writes.items():
         if keys.INODES <= key < _LIVE_END:
-            old = txn.before(key)
-            yield (
-                None if old is None else records.decode_attr(old),
-                None if value is None else records.decode_attr(value),
-            )
+            old = None if (data := txn.before(key)) is None else records.decode_attr(data)
+            new = None if value is None else records.decode_attr(value)
+            if old is None or new is None or _counted(old) != _counted(new):
+                yield old, new
 
 
 def count_usage(txn: Txn) -> None:

@@ -60,6 +60,15 @@ def test_one_search_answers_for_all_keys_of_its_gap(tmp_path: Path) -> None:
         assert (cache.get(b"ia1"), cache.get(b"ia5")) == (b"ia1", b"ia5")
 
 
+def test_an_empty_scan_answers_for_its_gap(tmp_path: Path) -> None:
+    with store_of(tmp_path, {b"ia1", b"ia5"}) as env, env.begin() as txn:
+        cache = CachedTxn(txn)
+        assert list(cache.scan(b"ia2", b"ia3")) == []
+        cache.has_read_file = False
+        assert (list(cache.scan(b"ia3", b"ia5")), cache.get(b"ia4"), cache.has_read_file) == ([], None, False)
+        assert list(cache.scan(b"ia1", b"ia6")) == [(b"ia1", b"ia1"), (b"ia5", b"ia5")]
+
+
 def test_a_gap_ends_with_its_commit(tmp_path: Path) -> None:
     def put(key: bytes) -> None:
         asyncio.run(engine.transact(lambda txn: txn.put(key, b"")))

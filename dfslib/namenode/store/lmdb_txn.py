@@ -11,7 +11,7 @@ as missing only if both of its neighbours are intact and in order.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -94,15 +94,22 @@ class LmdbTxn:
         stored: bytes | None = self._txn.get(key)
         return _checked(key, stored) if self._has_checksums and stored is not None else stored
 
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        has_checksums = self._has_checksums
+    def scan(
+        self, start: bytes, end: bytes, on_empty: Callable[[Gap], None] | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the records in [start, end). If there is none, pass the keys on both sides to `on_empty`."""
+        has_checksums, after, is_empty = self._has_checksums, _AFTER_ALL, True
         with self._txn.cursor() as cursor:
-            if _seek(cursor, start)[1] if has_checksums else cursor.set_range(start):
-                for key, stored in cursor:
-                    value = _checked(key, stored) if has_checksums else stored
-                    if key >= end:
-                        return
-                    yield key, value
+            before, is_found = _seek(cursor, start) if has_checksums else (start, cursor.set_range(start))
+            for key, stored in cursor if is_found else ():
+                value = _checked(key, stored) if has_checksums else stored
+                if key >= end:
+                    after = key
+                    break
+                is_empty = False
+                yield key, value
+        if is_empty and on_empty is not None:
+            on_empty(Gap(before, after))
 
     def write(self, key: bytes, value: bytes | None) -> bytes | None:
         """Put or delete a key, and return its previous value.

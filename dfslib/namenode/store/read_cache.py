@@ -10,6 +10,7 @@ into the same gap between two stored keys, and one search answers for all of the
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from dfslib.namenode.store.lmdb_txn import NO_GAP, Gap, LmdbTxn
@@ -42,7 +43,7 @@ class CachedTxn:
             return iter(())
         if not self.has_read_file:
             self._begin_reading()
-        return self._store.scan(start, end)
+        return self._store.scan(start, end, partial(self._gaps.__setitem__, start[:_KIND_BYTES]))
 
     def _find(self, key: bytes) -> bytes | None:
         gap, value = self._gaps.get(key[:_KIND_BYTES], NO_GAP), None

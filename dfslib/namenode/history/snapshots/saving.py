@@ -81,6 +81,9 @@ def _save_key(txn: Txn, key: bytes, tag: int, project: InodeId) -> None:
 
 def last_row(txn: ReadTxn, key: bytes, likely_tag: int = 0) -> Row | None:
     """Return a key's newest row. Its tag may be that of a deleted snapshot. Earlier tags are read only if needed."""
+    row = rows.find(txn, key, likely_tag) if likely_tag else None
+    if row is not None and row.tag == table.get_head(txn).generation:
+        return row  # no tag is higher, so a key that changes again and again needs no scan
     found = list(rows.scan(txn, key, likely_tag)) or list(rows.scan(txn, key) if likely_tag else ())
     return found[-1] if found else None
 
