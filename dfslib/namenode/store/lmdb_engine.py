@@ -355,7 +355,7 @@ class LmdbEngine:
             self._fail(error, logging.CRITICAL)
             raise error
         committer.trim()
-        if not group or any(request.fn is _flush_request for request in group):
+        if not group or _flush_request in [request.fn for request in group]:
             committer.flush()
         first = group[0].fn if group else None
         if isinstance(first, _Adoption) and first.number == self.history.head.number + 1:

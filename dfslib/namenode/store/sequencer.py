@@ -12,7 +12,11 @@ import logging
 import queue
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from itertools import zip_longest
+from operator import attrgetter
+from typing import Any, Final, Protocol, TypeVar
+
+import msgspec
 
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
@@ -32,16 +36,19 @@ _BUSY_S: Final = 0.005
 """How soon the commit thread tries again if it has work of its own while the event loop is committing."""
 
 
-class Queued(NamedTuple):
+class Queued(msgspec.Struct, frozen=True):
     fn: Callable[[Txn], Any]
     by: object
     future: asyncio.Future[Any]
+    is_short: bool
 
 
-class Settlement(NamedTuple):
+class Settlement(msgspec.Struct, frozen=True):
     result: Any
     error: BaseException | None
 
+
+_is_short: Final = attrgetter("is_short")
 
 Finish = Callable[[list[Settlement]], None]
 InThread = Callable[[Callable[[], None]], None]
@@ -94,7 +101,7 @@ class Sequencer:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         with self._lock:
-            self._waiting.append(Queued(fn, by, future))
+            self._waiting.append(Queued(fn, by, future, isinstance(fn, Short)))
             if not self._is_busy and loop not in self._scheduled:
                 self._scheduled.add(loop)
                 loop.call_soon(self._dispatch, loop)
@@ -113,9 +120,7 @@ class Sequencer:
             if self._is_busy or self._is_ending or not self._waiting:
                 return
             self._is_busy = True
-            is_short = len(self._waiting) <= _SHORT_GROUP_MAX and all(
-                isinstance(one.fn, Short) for one in self._waiting
-            )
+            is_short = len(self._waiting) <= _SHORT_GROUP_MAX and all(map(_is_short, self._waiting))
             short = list(self._waiting) if is_short else []
         if not short or not self._target.start(short, partial(self._defer, loop), self._finish):
             self._jobs.put(self._commit_waiting)
@@ -146,17 +151,18 @@ class Sequencer:
         """Answer the first waiting transactions, and have the next group dispatched."""
         ready: dict[asyncio.AbstractEventLoop, list[tuple[asyncio.Future[Any], Settlement]]] = {}
         with self._lock:
-            for request, outcome in zip(self._waiting, outcomes, strict=False):
-                ready.setdefault(request.future.get_loop(), []).append((request.future, outcome))
+            for request, outcome in zip_longest(self._waiting, outcomes):
+                answers = ready.setdefault(request.future.get_loop(), [])
+                if outcome is not None:
+                    answers.append((request.future, outcome))
             del self._waiting[: len(outcomes)]
-            answers = {loop: self._target.answering(partial(_settle_all, some)) for loop, some in ready.items()}
-            # Under the lock, so that the next commit's answers cannot overtake these.
-            for loop in dict.fromkeys([*answers, *(request.future.get_loop() for request in self._waiting)]):
+            for loop, answers in ready.items():  # under the lock, so that the next commit's cannot overtake these
+                answer = self._target.answering(partial(_settle_all, answers)) if answers else None
                 try:
-                    loop.call_soon_threadsafe(self._continue, loop, answers.get(loop))
+                    loop.call_soon_threadsafe(self._continue, loop, answer)
                 except RuntimeError:  # nobody waits on a closed loop
-                    if loop in ready:
-                        log.warning(event("committed for a closed event loop", count=len(ready[loop])))
+                    if answers:
+                        log.warning(event("committed for a closed event loop", count=len(answers)))
             self._is_busy = False
 
     def _continue(self, loop: asyncio.AbstractEventLoop, answer: Callable[[], object] | None) -> None:
@@ -193,5 +199,5 @@ class Sequencer:
 
 
 def _settle_all(outcomes: Sequence[tuple[asyncio.Future[Any], Settlement]]) -> None:
-    for future, (result, error) in outcomes:
-        settle(future, result, error)
+    for future, outcome in outcomes:
+        settle(future, outcome.result, outcome.error)

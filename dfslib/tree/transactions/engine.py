@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import chain
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from dfslib.errors import Unavailable
 from dfslib.tree.transactions.history import History
@@ -98,19 +99,12 @@ class Txn(ReadTxn, Protocol):
         ...
 
 
-class Short(Generic[T]):
+class Short(partial[T]):
     """A transaction that usually reads few keys, so the engine may run it on the event loop.
 
-    If it reads many, the engine interrupts it with a BaseException and runs it again in a thread.
+    It is built like a `partial`. If it reads many, the engine interrupts it with a BaseException and runs it again
+    in a thread.
     """
-
-    __slots__ = ("_fn",)
-
-    def __init__(self, fn: Callable[[Txn], T]) -> None:
-        self._fn = fn
-
-    def __call__(self, txn: Txn) -> T:
-        return self._fn(txn)
 
 
 @dataclass(frozen=True)

@@ -13,7 +13,7 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b
 from itertools import islice, repeat
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -42,14 +42,14 @@ _HASHED_AT_ONCE: Final = 100
 _ORDER: Final[Literal["little"]] = "little"
 
 
-class Step(NamedTuple):
+class Step(msgspec.Struct, frozen=True):
     """The history after a commit, and the records that store it."""
 
     history: History
     records: dict[bytes, bytes]
 
 
-class _Change(NamedTuple):
+class _Change(msgspec.Struct, frozen=True):
     """A commit's input to the hash chain, and its change to the digest."""
 
     chained: bytes

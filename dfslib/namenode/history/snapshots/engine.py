@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TypeVar
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, TypeVar
 
 from dfslib.namenode.history.snapshots.saving import save_old_values
 from dfslib.namenode.history.snapshots.view import SNAPSHOT_PREFIXES, SnapshotView, TreeTxn
@@ -43,11 +44,9 @@ class TreeEngine:
     def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
         return self._engine.read_long(lambda txn: fn(SnapshotView(txn)))
 
-    async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
-        def change(txn: Txn) -> T:
-            return change_tree(fn, txn, by is None)
-
-        return await self._engine.transact(Short(change) if isinstance(fn, Short) else change, by)
+    def transact(self, fn: Callable[[Txn], T], by: object = None) -> Coroutine[Any, Any, T]:
+        kind = Short if isinstance(fn, Short) else partial
+        return self._engine.transact(kind(change_tree, fn, by_path=by is None), by)
 
     async def adopt(self, number: int, writes: Writes) -> None:
         await self._engine.adopt(number, writes)

@@ -7,6 +7,7 @@ the tail exceeds its size limit. A cursor that needs a dropped record gets `Trim
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 from typing import Final
 
 from dfslib.namenode.replication.log.port import Record
@@ -17,6 +18,8 @@ BYTES_MAX: Final = 128 << 20
 """About 200,000 small changes. It bounds the memory of the tail and the disk space of the local log."""
 _RECORD_BYTES: Final = 300
 """The memory that a record takes in addition to its data."""
+
+_position: Final = attrgetter("position")
 
 Annotate = Callable[[Sequence[Writes], Writes], bytes | None]
 """Returns `Record.changes`, given the writes of each transaction of a commit and the values that they replace."""
@@ -34,7 +37,9 @@ class LogTail:
         self.start = 0
         """The number of the commit before the first record."""
         self.committed = 0
-        """The number of the last durable commit. The last record may be one further."""
+        """The number of the last durable commit."""
+        self.last = 0
+        """The number of the last record, which may be one further."""
         self.size_bytes = 0
         self.annotate: Annotate | None = None
 
@@ -53,7 +58,7 @@ class LogTail:
         """Replace the contents by `records`, which end with the durable commit `number`."""
         with self._lock:
             self._records = list(records)
-            self.start, self.committed = number - len(records), number
+            self.start, self.committed, self.last = number - len(records), number, number
             self.size_bytes = sum(map(_size, records))
             self._trim()
         for cursor in self._cursors:
@@ -65,8 +70,9 @@ class LogTail:
         It must be committed next, or the engine fails.
         """
         with self._lock:
-            if record.head.number <= self.start + len(self._records):
+            if record.head.number <= self.last:
                 return
+            self.last += 1
             self._records.append(record)
             self.size_bytes += _size(record)
         for cursor in self._cursors:
@@ -75,7 +81,8 @@ class LogTail:
 
     def commit(self, record: Record) -> None:
         """Mark a record as durable and make it visible to all cursors, appending it first if necessary."""
-        self.append(record)
+        if record.head.number > self.last:
+            self.append(record)
         with self._lock:
             self.committed = record.head.number
             if self.size_bytes > BYTES_MAX or not self._cursors:
@@ -95,13 +102,18 @@ class LogTail:
                 end += 1
             return self._records[first:end]
 
-    def _release(self, closed: Cursor | None = None) -> None:
+    def _advance(self, cursor: Cursor, position: int) -> None:
+        with self._lock:
+            cursor.position = position
+            self._trim()
+
+    def _close(self, closed: Cursor) -> None:
         with self._lock:
             self._cursors = tuple(cursor for cursor in self._cursors if cursor is not closed)
             self._trim()
 
     def _trim(self) -> None:
-        passed = min((cursor.position for cursor in self._cursors), default=self.committed)
+        passed = min(map(_position, self._cursors), default=self.committed)
         limit = BYTES_MAX * 7 // 8 if self.size_bytes > BYTES_MAX else BYTES_MAX  # not again at the next commit
         count = 0
         while self.start < self.committed and (self.start < passed or self.size_bytes > limit):
@@ -128,11 +140,10 @@ class Cursor:
         return self._tail._read(after, BYTES_MAX * 2, is_early=self.is_early, skips=True)
 
     def advance(self, position: int) -> None:
-        self.position = position
-        self._tail._release()
+        self._tail._advance(self, position)
 
     def close(self) -> None:
-        self._tail._release(self)
+        self._tail._close(self)
 
 
 def _size(record: Record) -> int:

@@ -143,7 +143,8 @@ class Standby:
 
     def when_copied(self, number: int, answer: Callable[[], object]) -> None:
         """Call `answer` once the standby has this locally durable commit, or there is no standby."""
-        self.await_first_follower()
+        if self._is_new:
+            self.await_first_follower()
         if not self._is_awaited or number <= self._copied:
             answer()
         else:
@@ -210,7 +211,10 @@ class Standby:
                 checked_s = self._monotonic()
                 while True:
                     self._more.clear()
-                    is_idle = not await self._send_next(connection, stream) and not await self._wait_for_more()
+                    if (batch := stream.next_batch()) is not None:
+                        await connection.send(batch, _TIMEOUT_S)
+                        self._confirm(stream.position)
+                    is_idle = not stream.has_more and not await self._wait_for_more()
                     if is_idle or self._monotonic() - checked_s >= _CHECK_EVERY_S:  # it may have been revoked
                         self._require_wanted(node)
                         checked_s = self._monotonic()
@@ -226,14 +230,6 @@ class Standby:
             if batch is not None:
                 await connection.send(batch, timeout_s)
             self._confirm(stream.position)
-
-    async def _send_next(self, connection: LogConnection, stream: StandbyStream) -> bool:
-        """Send one batch and wait until it is on the datanode's disk. Return False if there is none."""
-        if (batch := stream.next_batch()) is None:
-            return False
-        await connection.send(batch, _TIMEOUT_S)
-        self._confirm(stream.position)
-        return True
 
     def _require_wanted(self, node: Datanode) -> None:
         if not self.is_wanted or node.id not in [one.id for one in self._datanodes()]:

@@ -79,6 +79,11 @@ class StandbyStream:
         """Whether every durable commit has been put into a batch."""
         return self.position >= self._tail.committed
 
+    @property
+    def has_more(self) -> bool:
+        """Whether the log has a commit that is in no batch yet. It may not be durable."""
+        return self._cursor.position < self._tail.last
+
     def next_batch(self) -> Batch | None:
         """Return the next batch of commits and file deletions for the standby, or None if it is up to date."""
         if self._archive.epoch != self.epoch:
