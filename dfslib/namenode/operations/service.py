@@ -225,7 +225,7 @@ class Service:
         try:
             while True:
                 try:
-                    outcome = await self._commit(change, context.by, trail)
+                    outcome = await self._commit(change, context.by, trail, is_long=operation.is_long)
                     break
                 except _NotDurable:
                     assert sync is not None
@@ -265,7 +265,9 @@ class Service:
         """Run an internal change of the tree, recalling leases but skipping authorisation and retry detection."""
         return self._commit(run, by, None)
 
-    async def _commit(self, run: Callable[[Txn], T], by: object, trail: _AuditTrail | None) -> T:
+    async def _commit(
+        self, run: Callable[[Txn], T], by: object, trail: _AuditTrail | None, *, is_long: bool = False
+    ) -> T:
         """Run a transaction, recalling conflicting leases and retrying until there are none.
 
         Its change is logged even if the client disconnects during the commit.
@@ -285,7 +287,7 @@ class Service:
         try:
             while True:
                 try:
-                    result = await self._engine.transact(Short(attempt), by)
+                    result = await self._engine.transact(attempt if is_long else Short(attempt), by)
                     break
                 except Held as held:
                     assert recalls is not None

@@ -28,6 +28,8 @@ from dfslib.wire.paths import check_name
 
 _PIECES_MAX: Final = 1 << 15
 """The most pieces in one write, which blocks all other commits while it runs. Mounts send a quarter of this."""
+_SHORT_STEPS_MAX: Final = 32
+"""An operation reads about ten keys, and the event loop allows a transaction about 300."""
 _offset: Final = attrgetter("offset")
 
 
@@ -73,6 +75,10 @@ class Follow(Operation, frozen=True):
     holder: str = ""
     blocks: Sequence[BlockRef] = ()
     """The new blocks that the steps use. If those steps are skipped, the blocks become garbage."""
+
+    @property
+    def is_long(self) -> bool:
+        return len(self.steps) > _SHORT_STEPS_MAX
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         for ref in self.blocks:

@@ -30,6 +30,11 @@ class Operation(msgspec.Struct, frozen=True):
     checks_scope: ClassVar[bool] = False
     """Whether it names no path, and checks the scope of its client's token itself."""
 
+    @property
+    def is_long(self) -> bool:
+        """Whether it is known to read too much for the event loop, where it would be interrupted and run again."""
+        return False
+
     def run(self, txn: Txn, now_ns: int) -> Done:
         """Apply the change at the time `now_ns`, in nanoseconds since the epoch. A DfsError rolls it back."""
         raise NotImplementedError
