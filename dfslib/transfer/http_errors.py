@@ -50,8 +50,10 @@ def in_doubt(text: str) -> web.Response:
     return web.Response(status=502, text=f"{text}\n")
 
 
-def error_middleware(*listeners: Listener, guard: Guard = lambda _: None) -> Middleware:
-    """Return middleware that runs `guard`, turns exceptions into JSON errors and shows every response to `listeners`.
+def error_middleware(
+    on_error: Listener | None = None, on_response: Listener | None = None, *, guard: Guard = lambda _: None
+) -> Middleware:
+    """Return middleware that runs `guard`, turns exceptions into JSON errors, and calls the listeners.
 
     An unexpected exception is logged with its traceback and reported as EIO. If a long request body is still unread,
     the response closes the connection, so that the client stops sending.
@@ -66,10 +68,13 @@ def error_middleware(*listeners: Listener, guard: Guard = lambda _: None) -> Mid
                 raise
             response = _of_failure(request, error)
         close_if_body_is_unread(request, response)
-        for listener in listeners:
-            listener(request, response)
-        if routes.HEADER_ERROR in response.headers and is_navigation(request):
-            _show_to_person(request, response)
+        if on_response is not None:
+            on_response(request, response)
+        if routes.HEADER_ERROR in response.headers:
+            if on_error is not None:
+                on_error(request, response)
+            if is_navigation(request):
+                _show_to_person(request, response)
         return response
 
     return answered

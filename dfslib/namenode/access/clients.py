@@ -5,6 +5,7 @@ from __future__ import annotations
 import hmac
 import logging
 from collections.abc import Callable, Container, Sequence
+from functools import partial
 from typing import Final, TypeVar
 
 from dfslib.errors import AccessDenied, NoToken, NotPermitted
@@ -206,7 +207,7 @@ class Clients:
 
     def check(self, who: Principal) -> None:
         """Raise NoToken if `who` lacks a required token, or if its token is now revoked or expired."""
-        self._engine.read(lambda txn: self.require_valid(txn, who))
+        self._engine.read(partial(self.require_valid, who=who))
 
     def is_valid(self, who: Principal) -> bool:
         """Return whether `who` has a valid token or needs none."""

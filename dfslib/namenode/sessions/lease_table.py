@@ -13,8 +13,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
+
+import msgspec
 
 from dfslib.model import InodeId, is_in_snapshot
 from dfslib.namenode.operations.learned import Name
@@ -162,12 +163,11 @@ class Holder:
                 self._entries[directory] = False
 
 
-@dataclass(slots=True)
-class _Claim:
+class _Claim(msgspec.Struct):
     """The number of changes that have claimed an item, and the holders that have no read lease on it any more."""
 
     changes: int = 0
-    released: set[str] = field(default_factory=set)
+    released: set[str] = msgspec.field(default_factory=set)
 
 
 class LeaseTable:
@@ -227,7 +227,7 @@ class LeaseTable:
 
         Raises Held if a holder other than `by` has a read or exclusive lease on any of them.
         """
-        if owned := self.owned_by_others(by, (one[0] if isinstance(one, tuple) else one for one in items)):
+        if owned := self.owned_by_others(by, [one[0] if isinstance(one, tuple) else one for one in items]):
             raise Held({}, owned)
         with self._lock:
             for one in items.keys() - change.noted:
