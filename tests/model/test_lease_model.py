@@ -91,7 +91,9 @@ class World:
             old, new = self.files.get(name), self.after(name, action)
             ino, names = (old or new).ino, [] if old and new else [(DIRECTORY, name)]
             try:
-                self.table.claim(change, mount.holder, {ino: False} | dict.fromkeys(names, not old), self.now_s)
+                self.table.claim(
+                    change, mount.holder, Written([ino], [], names), lambda _, old=old: not old, self.now_s
+                )
                 break
             except Held as held:
                 yield from self.until_released(mount)
@@ -271,7 +273,7 @@ def test_no_mount_answers_from_state_that_another_has_changed(first):
 @pytest.mark.parametrize(
     ("owner", "method", "result"),
     [
-        (Holder, "reads", False),
+        (Holder, "read_among", []),
         (Holder, "caches", False),
         (Holder, "has_listed", False),
         (lease_table.LeaseTable, "_has_claims", False),

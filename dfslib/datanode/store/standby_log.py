@@ -38,6 +38,11 @@ class _OpenFile:
         """Offset of the end of the last record."""
         self._size = 0
 
+    @property
+    def padding_bytes(self) -> int:
+        """How much can be appended without growing the file."""
+        return self._size - self._end
+
     def append(self, frames: bytes) -> None:
         at, self._end = self._end, self._end + len(frames)
         if self._end > self._size:
@@ -109,7 +114,7 @@ class StandbyLog:
         Raises Unavailable if a newer writer or a namenode with a higher epoch has taken over, NoSpace, or InputOutput.
         After any error the caller must close the connection.
         """
-        position = max((change.position for change in batch.changes if isinstance(change, Append)), default="")
+        position = self._position
         with self._lock, disk_errors():
             if writer != self._writer:
                 raise Unavailable("a newer connection has taken over the standby log on this datanode")
@@ -117,11 +122,10 @@ class StandbyLog:
                 raise Unavailable(
                     f"the namenode's epoch {batch.epoch} is stale: this datanode has seen epoch {self._epoch()}"
                 )
-            appended = (len(data) for one in batch.changes if isinstance(one, Append) for data in one.records)
-            self._require_space(sum(appended))
             for change in batch.changes:
                 if isinstance(change, Append):
                     self._append(change)
+                    position = max(position, change.position)
                 else:
                     self._sync()  # the new appends may be the only other copy of the records being deleted
                     self._delete_all_except(change.names)
@@ -139,10 +143,12 @@ class StandbyLog:
 
     def _append(self, change: Append) -> None:
         name = change.name
+        data = b"".join([*map(log_frame, change.records[:-1]), log_frame(change.records[-1], change.position)])
+        if name not in self._open or len(data) > self._open[name].padding_bytes:
+            self._require_space(len(data))
         if name not in self._open:
             self._open[name] = _OpenFile(self._folder / name)
             self._has_new_names = True
-        data = b"".join([*map(log_frame, change.records[:-1]), log_frame(change.records[-1], change.position)])
         self._open[name].append(data)
         self._unsynced.add(name)
 

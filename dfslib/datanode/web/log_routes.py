@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from functools import partial
 from typing import BinaryIO, Final
@@ -9,7 +10,7 @@ from weakref import WeakSet
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
-from dfslib.datanode.services import SERVICES
+from dfslib.datanode.services import SERVICES, Services
 from dfslib.datanode.store.disk_errors import disk_errors
 from dfslib.errors import DfsError
 from dfslib.runtime.logs import event
@@ -51,6 +52,12 @@ async def follow_log(request: web.Request) -> web.StreamResponse:
         return answer_json(LogFilesBody(names, services.log.position))
     await socket.prepare(request)
     request.app[_LOG_SOCKETS].add(socket)
+    # In a task of its own, so that a batch does not resume every middleware around this handler.
+    await asyncio.create_task(_receive_batches(services, socket), name="standby log")
+    return socket
+
+
+async def _receive_batches(services: Services, socket: web.WebSocketResponse) -> None:
     writer = await services.log_thread.call(services.log.begin)
     try:
         while (message := await socket.receive()).type is WSMsgType.BINARY:
@@ -60,7 +67,6 @@ async def follow_log(request: web.Request) -> web.StreamResponse:
     except (DfsError, *UNDECODABLE, ConnectionResetError) as error:
         log.warning(event("standby log connection closed", reason=error))
         await socket.close(message=str(error).encode()[:100])
-    return socket
 
 
 async def get_log(request: web.Request) -> web.StreamResponse:

@@ -13,7 +13,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Final, NamedTuple
+from operator import itemgetter
+from typing import Final
 
 import msgspec
 
@@ -32,9 +33,10 @@ _COOLDOWN_S: Final = 2.0
 """An item whose lease was recalled is likely to be wanted again, so it is not leased for this long."""
 _EXCLUSIVE_MAX: Final = 1 << 18
 """The limit of exclusive leases for all mounts together. Each takes about 100 bytes."""
+_directory_of: Final = itemgetter(0)
 
 
-class Written(NamedTuple):
+class Written(msgspec.Struct, frozen=True):
     """The inodes, file contents and directory entries that a transaction has written."""
 
     inodes: Collection[InodeId]
@@ -100,7 +102,7 @@ class Holder:
     def grant_entries(self, directory: InodeId, *, is_complete: bool = False) -> None:
         """Grant a lease on the directory's present names and, if `is_complete`, on the absence of all others."""
         self._dropping.pop(directory, None)
-        self._entries[directory] = is_complete or self.has_listed(directory)
+        self._entries[directory] = is_complete or self._entries.get(directory, False)
 
     def has(self, ino: InodeId) -> bool:
         """Return whether it has a notify or read lease on the inode."""
@@ -119,13 +121,19 @@ class Holder:
         """Return the files that it may open without a request."""
         return {ino for ino, level in self._inodes.items() if level is Level.READ} if self.may_read else set()
 
-    def reads(self, item: Leased, *, is_new: bool) -> bool:
-        """Return whether it may have a read lease on a file or entry. With `is_new`, on the absence of the entry."""
+    def read_among(self, items: Iterable[Leased], is_new: Callable[[Name], bool]) -> list[Leased]:
+        """Return the files and entries that it may have a read lease on. For a new entry, that is on its absence."""
         if self._is_unknown:
-            return True
-        if isinstance(item, tuple):
-            return self.has_listed(item[0]) if is_new else item[0] in self._entries
-        return self._inodes.get(item) is Level.READ
+            return list(items)
+        found: list[Leased] = []
+        for one in items:
+            if not isinstance(one, tuple):
+                is_read = self._inodes.get(one) is Level.READ
+            else:
+                is_read = one[0] in self._entries and (self.has_listed(one[0]) or not is_new(one))
+            if is_read:
+                found.append(one)
+        return found
 
     def caches(self, directory: InodeId, now_s: float) -> bool:
         """Return whether it may still use cached attributes or entries of the directory."""
@@ -163,13 +171,6 @@ class Holder:
                 self._entries[directory] = False
 
 
-class _Claim(msgspec.Struct):
-    """The number of changes that have claimed an item, and the holders that have no read lease on it any more."""
-
-    changes: int = 0
-    released: set[str] = msgspec.field(default_factory=set)
-
-
 class LeaseTable:
     """The leases of all sessions. `lock` guards the claims against the thread that runs transactions."""
 
@@ -179,7 +180,10 @@ class LeaseTable:
         self._next_number = next_number
         self.holders: Final[dict[str, Holder]] = {}
         """By session id. A session that is ending is not among them, but may still have exclusive leases."""
-        self._claims: dict[Leased, _Claim] = {}
+        self._claims: dict[Leased, int] = {}
+        """The number of changes that have claimed each item."""
+        self._released: dict[Leased, set[str]] = {}
+        """For claimed items, the holders that have no read lease on them any more."""
         self._cooling_claims: deque[tuple[float, Collection[Leased]]] = deque()
         """The claims of finished changes that needed a recall, each with the time until which they are kept."""
         self.owners: Final[dict[InodeId, Holder]] = {}
@@ -199,7 +203,7 @@ class LeaseTable:
         if not (had_expired and holder.may_read and self._has_claims(now_s)):
             return None
         with self._lock:
-            claimed = [one for one in self._claims if holder.reads(one, is_new=False)]
+            claimed = holder.read_among(self._claims, lambda name: False)
         return _read_recall(claimed) if claimed else None
 
     def grant_read(
@@ -222,32 +226,35 @@ class LeaseTable:
                 claimed += [one for one in self._claims if isinstance(one, tuple) and one[0] == listing]
         return _read_recall(claimed) if claimed else None
 
-    def claim(self, change: Change, by: Holder | None, items: Mapping[Leased, bool], now_s: float) -> None:
-        """Claim the items that a transaction has written, each with whether it is a new entry.
+    def claim(
+        self, change: Change, by: Holder | None, written: Written, is_new: Callable[[Name], bool], now_s: float
+    ) -> None:
+        """Claim the items that a transaction has written. `is_new` returns whether an entry was absent before it.
 
         Raises Held if a holder other than `by` has a read or exclusive lease on any of them.
         """
-        if owned := self.owned_by_others(by, [one[0] if isinstance(one, tuple) else one for one in items]):
+        inodes = dict.fromkeys([*written.inodes, *written.contents])
+        if self.owners and (owned := self.owned_by_others(by, [*inodes, *map(_directory_of, written.names)])):
             raise Held({}, owned)
+        items: list[Leased] = [*inodes, *written.names]
         with self._lock:
-            for one in items.keys() - change.noted:
-                self._claims.setdefault(one, _Claim()).changes += 1
-            change.noted.update(items)
+            for one in items:
+                if one not in change.noted:
+                    change.noted.add(one)
+                    self._claims[one] = self._claims.get(one, 0) + 1
         conflicts: dict[str, list[Leased]] = {}
         for holder in list(self.holders.values()):
             if holder is not by and holder.may_read and now_s < holder.expires_s:
-                for one, is_new in items.items():
-                    if holder.reads(one, is_new=is_new) and not self._has_released(holder, one):
+                for one in holder.read_among(items, is_new):
+                    if holder.id not in self._released.get(one, ()):
                         conflicts.setdefault(holder.id, []).append(one)
         if conflicts:
             raise Held(conflicts)
-        if by is not None:  # it gets a lease on what it changes; any earlier, concurrent writers would block each other
+        # `by` gets a lease on what it changes; any earlier, concurrent writers would block each other.
+        if by is not None and self._released:
             with self._lock:
-                for one in items:
-                    self._claims.get(one, _Claim()).released.discard(by.id)
-
-    def _has_released(self, holder: Holder, item: Leased) -> bool:
-        return (claim := self._claims.get(item)) is not None and holder.id in claim.released
+                for one in self._released.keys() & items:
+                    self._released[one].discard(by.id)
 
     def recall_read(self, items: Iterable[Leased]) -> Recall:
         """Return the numbered recall of a holder's conflicting read leases."""
@@ -258,8 +265,8 @@ class LeaseTable:
         change.was_held = True
         with self._lock:
             for session_id, items in conflicts.items():
-                for one in items:
-                    self._claims.get(one, _Claim()).released.add(session_id)
+                for one in self._claims.keys() & items:
+                    self._released.setdefault(one, set()).add(session_id)
 
     def finish(self, change: Change, now_s: float) -> None:
         """End a change's claims. If it needed a recall, keep them for a while: the next change then needs none."""
@@ -278,10 +285,10 @@ class LeaseTable:
     def _unclaim(self, items: Iterable[Leased]) -> None:
         with self._lock:
             for one in items:
-                claim = self._claims[one]
-                claim.changes -= 1
-                if not claim.changes:
+                self._claims[one] -= 1
+                if not self._claims[one]:
                     del self._claims[one]
+                    self._released.pop(one, None)
 
     # Exclusive leases.
 
@@ -363,9 +370,9 @@ class LeaseTable:
         Under an exclusive lease it has cached entries without a request, so `grant_read` could not withhold any.
         """
         with self._lock:
-            for item, claim in self._claims.items():
+            for item, released in self._released.items():
                 if isinstance(item, tuple) and item[0] in directories:
-                    claim.released.discard(holder.id)
+                    released.discard(holder.id)
 
     def recalled_idle(self, holder: Holder, directories: Iterable[InodeId]) -> list[InodeId]:
         """Return those of the directories that may be taken from the holder once its leases have expired."""

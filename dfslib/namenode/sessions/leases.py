@@ -103,7 +103,8 @@ class Leases:
 
     def renew(self, session: Session) -> None:
         """Renew a session's leases, because it has sent a request."""
-        self._send(session.leases, self.table.renew(session.leases, self._monotonic()))
+        if (recall := self.table.renew(session.leases, self._monotonic())) is not None:
+            session.send(recall)
 
     def handle(self, session: Session, release: Release) -> None:
         holder = session.leases
@@ -128,11 +129,10 @@ class Leases:
         self._send(session.leases, self.table.grant_read(session.leases, self._monotonic(), files, name, listing))
 
     def require_free(self, txn: Txn, change: Change) -> None:
-        inodes, contents, names = written_by(txn.writes)
-        items: dict[Leased, bool] = dict.fromkeys((*inodes, *contents), False)
-        for name in names:
-            items[name] = txn.before(keys.dentry(*name)) is None
-        self.table.claim(change, _holder_of(change.by), items, self._monotonic())
+        def is_new(name: Name) -> bool:
+            return txn.before(keys.dentry(*name)) is None
+
+        self.table.claim(change, _holder_of(change.by), written_by(txn.writes), is_new, self._monotonic())
 
     async def recall(self, held: Held, change: Change) -> None:
         if held.directories:

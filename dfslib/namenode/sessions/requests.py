@@ -121,9 +121,10 @@ class Requests:
         """Handle a quick request synchronously. Return None if it needs a transaction or may have to wait."""
         if session.who.gateway or isinstance(operation, wire.ForClient):
             _require_gateway_request(session, operation)
-        handler = self._looks.get(type(operation))
+        if (handler := self._looks.get(type(operation))) is None:
+            return None
         try:
-            return None if handler is None else handler(session, operation)
+            return handler(session, operation)
         finally:  # invalidations must precede any answer that reveals the change, including an error
             self._sessions.send_invalidations()
 
@@ -134,8 +135,8 @@ class Requests:
         """
         if isinstance(operation, wire.Acquire):  # it is refused: the mount's own returns may be waiting for the answer
             return []
-        others = self._sessions.leases.held_by_others(session, wire.named_in(operation))
-        return others if not session.who.is_bound else [one for one in others if self._reading.has(session, one)]
+        others = self._sessions.leases.table.owned_by_others(session.leases, wire.named_in(operation))
+        return [one for one in others if self._reading.has(session, one)] if others and session.who.is_bound else others
 
     async def change(self, session: Session, seq: int, operation: wire.Operation) -> wire.Result:
         """Handle a request that may wait or needs a transaction. A change is applied once, however often it is sent."""

@@ -278,9 +278,13 @@ class Session:
 
     def changed_itself(self, writes: Writes, written: Written) -> None:
         """Grant leases on the inodes and entries that the mount itself has written."""
-        self.leases.grant(ino for ino in written.inodes if writes[keys.inode(ino)] is not None)
-        for name in written.names:
-            self.note_lookup(*name)
+        self.leases.grant([ino for ino in written.inodes if writes[keys.inode(ino)] is not None])
+        if self.who.user is None:
+            for directory in {directory for directory, _ in written.names}:
+                self.leases.grant_entries(directory)
+        else:
+            for name in written.names:
+                self.note_lookup(*name)
 
     def others_changed(self, writes: Writes, written: Written, name_filter: NameFilter) -> None:
         """Recall the leases that another client's commit has outdated.

@@ -37,8 +37,10 @@ def b(table):
 
 def conflicts(table, change, by, items, now_s=0.0):
     """Claim the items, and return the read leases and the directories that are in the way."""
+    names = [one for one in items if isinstance(one, tuple)]
+    written = Written([one for one in items if one not in names], [], names)
     try:
-        table.claim(change, by, items, now_s)
+        table.claim(change, by, written, items.get, now_s)
     except Held as held:
         return held.holders or held.directories
     return None
