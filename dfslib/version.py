@@ -8,6 +8,7 @@ FORMAT_VERSION = 11
 PROTOCOL_VERSION = 11
 """The version of the protocol between namenodes, datanodes, exporters and mounts. Peers with another are refused.
 
+It is independent of the format, and stays while messages grow as docs/protocol.md describes.
 The public HTTP API has its own version (wire/routes.py).
 """
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import re
 from typing import TYPE_CHECKING, Final
 
 from dfslib.cli.command import Command, add_json
@@ -41,15 +42,24 @@ def lines(status: UpgradeStatus) -> list[str]:
     for mount in status.mounts:
         state = "connected" if mount.connected else "disconnected"
         rows.append([on_one_line(f"mount {mount.name}"), mount.version or _UNKNOWN, state])
-    return [f"the namenode runs DFS {status.version}, with format {status.level}", *align(rows, "lll"), *refusals]
+    old = [row for row in rows[1:] if row[1] != _UNKNOWN and _numbers(row[1]) < _numbers(status.version)]
+    for row in old:
+        row[2] += ", old"
+    notes = [f"{len(old)} of {len(rows) - 1} run old code; a mount does until it is mounted again"] if old else []
+    heading = f"the namenode runs DFS {status.version}, with format {status.level}"
+    return [heading, *align(rows, "lll"), *refusals, *notes]
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall("[0-9]+", version)]
 
 
 COMMAND = Command(
     examples="""\
   dfs upgrade status                 show each process's version
 
-Servers migrate their data when a new version starts. A datanode or mount that speaks another protocol version is
-refused, and keeps retrying until it is updated.""",
+Servers migrate their data when a new version starts. Processes of an earlier release are marked old. From 0.4.0 on they
+keep working; one that speaks another protocol version is refused, and keeps retrying until it is updated.""",
     configure=_configure,
     run=_run,
 )

@@ -34,6 +34,7 @@ from dfslib.wire import messages, routes
 from dfslib.wire.content_types import sent_headers
 from dfslib.wire.paths import decode_component, parse_query
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.unknown import REFUSAL, is_unknown
 
 _USER: Final = re.compile(rb"\d{1,10}(,\d{1,10}){1,1000}")
 
@@ -100,7 +101,9 @@ async def ask(request: web.Request) -> web.StreamResponse:
             async with services.fences.admitted(reader, locks) as fence:
                 return await serve_websocket(request, services, export, _user(numbers), locks, may_ask, fence)
     try:
-        operation = wire.decode_operation(urlsafe_b64decode(query[routes.ASK]))
+        if is_unknown(encoded := urlsafe_b64decode(query[routes.ASK]), wire.Operation):
+            raise REFUSAL.again()
+        operation = wire.decode_operation(encoded)
     except (ValueError, *UNDECODABLE) as error:
         raise InvalidArgument(f"invalid export operation: {error}") from None
     if isinstance(operation, wire.Change) and request.method != "POST":

@@ -133,11 +133,10 @@ async def serve_websocket(
             caller = Caller(user, locks, partial(services.watches.watch, listener=outbox.listener))
             while (frame := await socket.receive()).type is WSMsgType.BINARY and may_ask():
                 try:
-                    asks = wire.decode_asks(frame.data)
+                    asks, known = wire.decode_asks(frame.data)
                 except UNDECODABLE as error:
                     await socket.close(code=WSCloseCode.INVALID_TEXT, message=str(error).encode()[:100])
                     break
-                known = list[wire.Said]()
                 for ask in asks:
                     if (message := _from_memory(services, export, ask, user)) is not None:
                         known.append(message)

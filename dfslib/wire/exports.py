@@ -69,6 +69,8 @@ from dfslib.errors import DfsError, InputOutput
 from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.wire.paths import check_name
 from dfslib.wire.session import LOCK_END
+from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.unknown import REFUSAL, is_unknown, split_request
 
 CACHED_S: Final = 1.0
 """How long a client may cache names and attributes."""
@@ -449,7 +451,30 @@ def require_listing(entries: Sequence[Entry], after: bytes) -> None:
 
 
 encode: Final = msgspec.msgpack.Encoder().encode
-decode_asks: Final = msgspec.msgpack.Decoder(Annotated[list[Ask], msgspec.Meta(max_length=ASKS_MAX)]).decode
+_decode_asks: Final = msgspec.msgpack.Decoder(Annotated[list[Ask], msgspec.Meta(max_length=ASKS_MAX)]).decode
 decode_operation: Final = msgspec.msgpack.Decoder(Operation).decode
 decode_result: Final = msgspec.msgpack.Decoder(Result).decode
-decode_said: Final = msgspec.msgpack.Decoder(list[Said]).decode
+_decode_said: Final = msgspec.msgpack.Decoder(list[Said]).decode
+
+
+def decode_asks(frame: bytes) -> tuple[list[Ask], list[Said]]:
+    """Return the requests in a frame, and the answers to those of a later release. Raises one of UNDECODABLE."""
+    try:
+        return _decode_asks(frame), []
+    except UNDECODABLE:
+        known, refusals = [], list[Said]()
+        for ask in msgspec.msgpack.decode(frame, type=Annotated[list[msgspec.Raw], msgspec.Meta(max_length=ASKS_MAX)]):
+            if (found := split_request(ask)) is not None and is_unknown(found[1], Operation):
+                refusals.append(Failure(found[0], REFUSAL.code, REFUSAL.message))
+            else:
+                known.append(ask)
+        return _decode_asks(encode(known)), refusals
+
+
+def decode_said(frame: bytes) -> list[Said]:
+    """Return the messages in a frame, without the pushes of a later release. Raises one of UNDECODABLE."""
+    try:
+        return _decode_said(frame)
+    except UNDECODABLE:
+        messages = msgspec.msgpack.decode(frame, type=list[msgspec.Raw])
+        return _decode_said(encode([one for one in messages if not is_unknown(one, Said)]))

@@ -10,8 +10,8 @@
       │ Put(number, grant), with a block's bytes ───► │
       │ ◄──────────────────── Stored(number) / Refused│
 
-Each packet (SOCK_SEQPACKET) is one msgpack array. Messages change only by appending fields with defaults. Either side
-closes the connection if it receives anything else.
+Each packet (SOCK_SEQPACKET) is one msgpack array. A mount skips a push that it does not know. After any other packet
+that does not decode, either side closes the connection, and the mount uses HTTP.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ recovers in the same way, but others may have taken its locks meanwhile. Writes 
 
 **Volumes.** volumes.py describes how a session joins a volume, and how it is fenced.
 
-Messages are arrays. Within one protocol version (version.py) they change only by appending fields with defaults.
+Messages are arrays. They change only by appending fields with defaults (docs/protocol.md).
 """
 
 from __future__ import annotations
@@ -72,6 +72,8 @@ from dfslib.wire.objects import Call, Caller
 from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
 from dfslib.wire.pushes import Node, Nodes, Waiting
 from dfslib.wire.quotas import ClaimQuota, QuotasChanged
+from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.unknown import REFUSAL, is_unknown, split_request
 from dfslib.wire.versions import Version
 from dfslib.wire.volumes import JoinedVolume, JoinVolume, KeepAlive, VolumeWanted
 from dfslib.wire.webdav import DavCall
@@ -717,3 +719,20 @@ decode_greeting: Final = msgspec.msgpack.Decoder(Greeting).decode
 decode_hello: Final = msgspec.msgpack.Decoder(Hello).decode
 decode_request: Final = msgspec.msgpack.Decoder(Request).decode
 decode_from_namenode: Final = msgspec.msgpack.Decoder(FromNamenode).decode
+
+
+class _AnyCall(msgspec.Struct, array_like=True, tag=ForClient.__struct_config__.tag):
+    caller: msgspec.Raw
+    call: msgspec.Raw
+
+
+def refuse_unknown(frame: bytes) -> Failure | None:
+    """Return the answer to a request of a later release, or None if the frame is something else."""
+    if (found := split_request(frame)) is None:
+        return None
+    seq, operation = found
+    try:
+        is_later = is_unknown(msgspec.msgpack.decode(operation, type=_AnyCall).call, Call | DavCall)
+    except UNDECODABLE:
+        is_later = is_unknown(operation, Operation)
+    return Failure(seq, REFUSAL.code, REFUSAL.message) if is_later else None

@@ -67,6 +67,7 @@ from dfslib.wire.session import (
     decode_greeting,
     decode_hello,
     decode_request,
+    refuse_unknown,
 )
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import Role, require_protocol
@@ -225,6 +226,12 @@ class SessionRoutes:
             try:
                 request = decode_request(message.data)
             except UNDECODABLE as error:
+                if (refusal := refuse_unknown(message.data)) is not None:
+                    self._sessions.leases.renew(session)  # the mount counts its leases from every answered request
+                    if not self._disconnect_unless_leader(session):
+                        session.send(refusal)
+                    await self._pause(session, socket, connection, self._limits.slow(session.payer))
+                    continue
                 session.send(Failure(-1, InvalidArgument.code, f"invalid session frame: {error}"))
                 return
             if session.use is not None:

@@ -71,6 +71,7 @@ from dfslib.wire.session import (
     encode,
 )
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.unknown import is_unknown
 from dfslib.wire.volumes import KEEP_ALIVE_S, JoinedVolume, JoinVolume, KeepAlive, VolumeWanted
 
 log = logging.getLogger("dfs.session")
@@ -596,7 +597,7 @@ class SessionClient:
             if isinstance(message, Failure) and message.error == NoToken.code:
                 return  # do not wait for the namenode to disconnect: the kernel would keep using its caches
 
-    def _take(self, message: FromNamenode) -> None:
+    def _take(self, message: FromNamenode | None) -> None:
         abandoned = self._abandoned.followed
         if abandoned and isinstance(message, Answer | Failure) and message.seq in abandoned:
             self._abandoned.settle(message)
@@ -643,11 +644,16 @@ class SessionClient:
                 pending.answer.set_exception(error)
 
 
-def _decode(message: aiohttp.WSMessage) -> FromNamenode:
-    """Decode a frame. Raises Unavailable if the connection has ended, and InvalidArgument if the frame is invalid."""
+def _decode(message: aiohttp.WSMessage) -> FromNamenode | None:
+    """Decode a frame, or return None for a push that a later release has added.
+
+    Raises Unavailable if the connection has ended, and InvalidArgument if the frame is invalid.
+    """
     if message.type is not aiohttp.WSMsgType.BINARY:
         raise Unavailable(f"the connection ended: {message.type.name.lower()}")
     try:
         return decode_from_namenode(message.data)
     except UNDECODABLE as error:
+        if is_unknown(message.data, FromNamenode):
+            return None
         raise InvalidArgument(str(error)) from None

@@ -24,6 +24,7 @@ from dfslib.wire import local
 from dfslib.wire.messages import GrantedBody
 from dfslib.wire.session import Node
 from dfslib.wire.undecodable import UNDECODABLE
+from dfslib.wire.unknown import is_unknown
 
 log = logging.getLogger("dfs.datanodes")
 
@@ -204,7 +205,13 @@ class _Connection:
             if not packet or flags & socket.MSG_TRUNC:
                 raise ConnectionError
             self.is_silent = False
-            self._take(local.decode_from_datanode(packet), descriptors)
+            try:
+                reply = local.decode_from_datanode(packet)
+            except UNDECODABLE:
+                if is_unknown(packet, local.FromDatanode):
+                    return
+                raise
+            self._take(reply, descriptors)
         except BlockingIOError:
             return
         except (OSError, ValueError, *UNDECODABLE):
