@@ -22,13 +22,22 @@ groups:
           description: Check that a namenode runs, that the job dfs-namenode exists, and that its token is valid.
 
       - alert: DfsDegraded
-        expr: max by (cluster, code) (dfs_health_finding{severity="degraded"})
+        expr: max by (cluster, code) (dfs_health_finding{severity="degraded", code!~"agents_missing|gateways_down"})
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: "DFS is degraded: {{ $labels.code }}"
           description: Run `dfs status` to see what it means for the data and what to do.
+
+      - alert: DfsServiceMissing
+        expr: max by (cluster, kind, name) (dfs_service_up) == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A DFS service has died: {{ $labels.kind }} on {{ $labels.name }}"
+          description: Start the gateway or volume agent. If it is gone for good, see `dfs forget --help`.
 
       - alert: DfsSpaceRunningOut
         expr: predict_linear(max by (cluster) (dfs_available_bytes)[6h:5m], 2 * 86400) < 0

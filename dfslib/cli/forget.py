@@ -1,4 +1,4 @@
-"""The `dfs forget` command: remove a permanently stopped datanode from the cluster."""
+"""The `dfs forget` command: remove a permanently stopped datanode, gateway or volume agent from the cluster."""
 
 from __future__ import annotations
 
@@ -11,12 +11,16 @@ from dfslib.cli.invocation import Invocation
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("node", metavar="NODE", type=nonempty, help="datanode id from dfs status, or its URL")
+    parser.add_argument(
+        "node", metavar="NODE", type=nonempty, help="id from dfs status, a datanode's URL, or a volume agent's host"
+    )
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    wanted = confirm_node_id(invocation, args.node)
-    node = find_node(invocation.namenode.status(), wanted)
+    status = invocation.namenode.status()
+    is_host = any(one.id.lower() == args.node.strip().lower() for one in status.services)
+    wanted = args.node if is_host else confirm_node_id(invocation, args.node)
+    node = None if is_host else find_node(status, wanted)
     invocation.namenode.forget(node.id if node else wanted)
     invocation.line(f"{node.id[:8]} ({node.url}): forgotten" if node else f"{wanted}: forgotten")
 
@@ -24,6 +28,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 COMMAND = Command(
     examples="""\
   dfs drain 3f2a77c1 --wait && ssh node7 systemctl stop dfs-datanode && dfs forget 3f2a77c1
+  dfs forget node7                   stop reporting that this host's volume agent is missing
 
 A running datanode cannot be forgotten. The replicas of a forgotten datanode no longer count, so if it was not drained,
 blocks may be under-replicated or lost: check with dfs fsck. A forgotten datanode rejoins if it restarts. To exclude a

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         MetadataState,
         MountInfo,
         RepairProgress,
+        ServiceInfo,
     )
 
 _MOUNTS_SHOWN: Final = 20
@@ -170,10 +171,21 @@ def lines(status: ClusterStatus, now_s: float, mounts: Sequence[MountInfo] = (),
         cluster,
         group.describe_members(status.group),
         describe_nodes(status.nodes, now_s),
+        describe_services(status.services, now_s),
         describe_exports(status.exports),
         describe_mounts(mounts, verbose=verbose),
     ]
     return [line for section in sections if section for line in ("", *section)][1:]
+
+
+def describe_services(services: Sequence[ServiceInfo], now_s: float) -> list[str]:
+    """Return a table of the gateways and volume agents, if there are any."""
+    rows = [["SERVICE", "STATE", "VERSION", "HOST"]]
+    for one in services:
+        state = "running" if one.missing_since is None else f"missing for {duration(now_s - one.missing_since)}"
+        label = "volume agent" if one.kind == "agent" else f"{one.kind} gateway {one.id[:8]}"
+        rows.append([label, state, one.version or "-", on_one_line(one.name)])
+    return align(rows, "llll") if services else []
 
 
 def describe_exports(exports: Sequence[ExportInfo]) -> list[str]:

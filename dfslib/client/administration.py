@@ -202,7 +202,7 @@ class Administration:
         return self._cluster(admin_request("POST", routes.CLUSTER_DRAIN, parameters, node))
 
     def forget(self, node: str) -> None:
-        """Remove a permanently lost datanode from the cluster.
+        """Remove a permanently lost datanode or gateway from the cluster, or the volume agent of a host.
 
         Raises FileNotFoundError if it is unknown, and OSError(EINVAL) if it is still running.
         """

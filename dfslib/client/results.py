@@ -309,6 +309,19 @@ class ClusterHealth(Result, frozen=True):
     findings: tuple[Finding, ...] = ()
 
 
+class ServiceInfo(Result, frozen=True):
+    """A gateway or a host's volume agent. `kind` is `agent` or a gateway's protocol, and `id` a host name or node id.
+
+    `missing_since` is when it was found to be silent, in seconds since the epoch, or None while it runs.
+    """
+
+    kind: str
+    id: str
+    name: str
+    version: str
+    missing_since: float | None = None
+
+
 class ClusterStatus(Result, frozen=True):
     """The state of the cluster and its datanodes.
 
@@ -334,6 +347,7 @@ class ClusterStatus(Result, frozen=True):
     health: ClusterHealth = ClusterHealth()
     snapshot_bytes: int = 0
     erasure_saved_bytes: int = 0
+    services: tuple[ServiceInfo, ...] = ()
 
 
 class DatanodeUpgrade(Result, frozen=True):

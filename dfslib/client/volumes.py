@@ -12,6 +12,7 @@ from dfslib.client.results import NewSnapshot, Restored, Result, VolumeInfo
 from dfslib.client.snapshots import new_snapshot_of, run_steps, snapshot_name
 from dfslib.client.transport import HttpAnswer, HttpRequest, Repeat, Transport, os_error
 from dfslib.errors import InvalidArgument
+from dfslib.version import VERSION
 from dfslib.wire import routes
 from dfslib.wire.paths import encode_name
 from dfslib.wire.snapshots import RestoreBody
@@ -154,6 +155,11 @@ class Volumes:
     ) -> list[str]:
         """Fence all hosts that use a volume, or only `host`, and return their names. Unflushed writes are cut off."""
         return self._ask_volume("POST", name, definitions, query(op="takeover", host=host), TakeoverBody).hosts
+
+    def report_host(self, host: str, *, leaving: bool = False) -> None:
+        """Send the heartbeat of a host's volume plugin. It counts as missing if those end without `leaving`."""
+        text = query(host=host, version=VERSION, leaving=leaving)
+        self.transport.send(HttpRequest("POST", f"{routes.CLUSTER_HOST}?{text}", server_message=True))
 
     def _ask_volume(self, method: str, name: str, definitions: RemotePath, text: str, kind: type[T]) -> T:
         return self.transport.convert(self._send_volume(method, name, definitions, text), kind)

@@ -14,16 +14,19 @@ from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.logs import event
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire.gateways import GatewayRequest
+from dfslib.wire.services import HEARTBEAT_S, LEAVING_S
 
 log = logging.getLogger("dfs.gateway")
 
-_RENEW_S: Final = 10.0
-"""A token lasts an hour, but each request also follows a rotation of the cluster's root key."""
 _RETRY_S: Final = 0.3
 
 
 class Admission:
-    def __init__(self, namenode: NamenodeClient, identity: Volume) -> None:
+    """`kind` and `name` are as in `GatewayRequest`."""
+
+    def __init__(self, namenode: NamenodeClient, identity: Volume, kind: str, name: str) -> None:
+        self._kind = kind
+        self._name = name
         self._namenode = namenode
         self._identity = identity
         self._is_due = asyncio.Event()
@@ -54,13 +57,24 @@ class Admission:
                 continue
             self.problem = ""
             with suppress(TimeoutError):
-                async with asyncio.timeout(_RENEW_S):
+                async with asyncio.timeout(HEARTBEAT_S):  # a token lasts an hour, but this follows key rotations
                     await self._is_due.wait()
                 await asyncio.sleep(_RETRY_S)
 
-    async def _renew(self) -> None:
+    async def leave(self) -> None:
+        """Report that the gateway is stopping on purpose. Call it after `run` has ended."""
+        try:
+            async with asyncio.timeout(LEAVING_S):
+                if self.token:
+                    await self._renew(leaving=True)
+        except (DfsError, TimeoutError) as error:
+            log.info(event("cannot report the stop: the cluster will count this gateway as down", reason=repr(error)))
+
+    async def _renew(self, *, leaving: bool = False) -> None:
         known = self._identity
-        request = GatewayRequest(known.node_id, PROTOCOL_VERSION, VERSION, known.cluster_id, known.epoch)
+        request = GatewayRequest(
+            known.node_id, PROTOCOL_VERSION, VERSION, known.cluster_id, known.epoch, self._kind, self._name, leaving
+        )
         answer = await self._namenode.admit_gateway(request)
         if (answer.cluster_id, answer.epoch) != (request.cluster_id, request.epoch):
             await asyncio.to_thread(known.bind, answer.cluster_id, answer.epoch)

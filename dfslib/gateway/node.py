@@ -100,6 +100,9 @@ class GatewayNode:
         """Keep the gateway admitted, and open its session. Raises ForeignVolume if its key is another cluster's."""
         await self._admission.run(self._namenode.connect)
 
+    async def before_stop(self) -> None:
+        await self._admission.leave()
+
     async def until_ready(self) -> None:
         await self._namenode.opened.wait()
 
@@ -120,11 +123,12 @@ class GatewayNode:
             self._trust = Trust(identity, ring, secrets and root_of(*secrets), monotonic_s, ports.chance)
             http = await stack.enter_async_context(open_peer_session(tls=self._tls))
             client = NamenodeClient(http, urls, self._trust, settings["DFS_TOKEN"] or settings["DFS_TOKEN_FILE"])
-            self._admission = Admission(client, identity)
+            address = f"{socket.gethostname()}:{settings['DFS_PORT']}"
+            self._admission = Admission(client, identity, self.protocol, address)
             blocks = BlockClient(self._tls)
             stack.push_async_callback(blocks.close)
             datanodes = Datanodes(blocks, Parts(), TIMEOUT_S, monotonic_s)
-            name = f"{socket.gethostname()}:{settings['DFS_PORT']} ({self.protocol} gateway {identity.node_id[:8]})"
+            name = f"{address} ({self.protocol} gateway {identity.node_id[:8]})"
             local = LocalBlocks(self._local_folders, monotonic_s, ports.disk, ports.executor)
             stack.callback(local.close)
             listener = Listener(self._admission, datanodes, local, is_internal=settings["DFS_GATEWAY_INTERNAL"])

@@ -41,6 +41,7 @@ have entries.
 | `sQ` stamp session  | 0               | when that session ended; its `Q` keys expire with this one |
 | `ss` id             | name            | a mount session that has not ended |
 | `sy` id             | (empty)         | that session may reclaim no lock at the next start (sessions/table.py) |
+| `sv` kind 0 id      | Service         | a gateway or volume agent that has not stopped cleanly (health/services.py) |
 | `sl` ino            | session id      | that session holds the directory's exclusive lease, or has just returned it |
 | `sw` ino token      | TreeLock        | a WebDAV lock; it may have expired, or its inode be gone (tree_locks.py) |
 | `o` ino             | ExportRecord    | an empty directory whose files are on another machine (exports.py) |
@@ -165,6 +166,7 @@ BUCKET_LINKS: Final = b"Bl"
 BUCKET_SETTINGS: Final = b"Bc"
 VOLUMES: Final = b"Vr"
 VOLUME_USES: Final = b"Vu"
+SERVICES: Final = b"sv"
 EXPORTS: Final = b"o"
 PROJECT_COUNT: Final = b"j"
 PROJECTS: Final = b"jp"

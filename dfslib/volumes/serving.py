@@ -21,6 +21,7 @@ from dfslib.volumes.cluster import Cluster
 from dfslib.volumes.driver import Driver
 from dfslib.volumes.engine import Introduction
 from dfslib.volumes.folder import Folder
+from dfslib.volumes.heartbeat import Heartbeat
 from dfslib.volumes.known import KnownVolumes
 from dfslib.volumes.launcher import Launcher
 from dfslib.volumes.migration import Migration
@@ -61,9 +62,11 @@ async def _serve(settings: PluginSettings) -> None:
     jobs.add("introduce the plugin to Docker", Introduction(settings.engine_socket).run_once, _CHECK_EVERY_S)
     jobs.start(tasks)
     tasks.spawn(catalog.refresh(), "list the volumes")
+    heartbeat = Heartbeat(cluster, socket.gethostname())
+    tasks.spawn(heartbeat.run(), "heartbeat")
     log.info(event("volume plugin started", socket=settings.socket, namenode=cluster.url, volumes=len(known.all())))
     try:
         await serve_unix(make_app(driver, catalog), settings.socket, (signal.SIGTERM, signal.SIGINT))
     finally:
         await tasks.close()
-    await driver.settle()  # when the host shuts down, its network goes next
+    await asyncio.gather(heartbeat.leave(), driver.settle())  # when the host shuts down, its network goes next

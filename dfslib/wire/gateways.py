@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
 
 from dfslib.wire.given_keys import OwnKeyBody
+from dfslib.wire.services import NAME_MAX
 from dfslib.wire.versions import Version, VersionNumber
 
 
 class GatewayRequest(msgspec.Struct, frozen=True):
-    """Gateway to namenode. `cluster_id` and `epoch` are the last ones that the gateway has seen."""
+    """Gateway to namenode. `cluster_id` and `epoch` are the last ones that the gateway has seen.
+
+    It is also the gateway's heartbeat (services.py): `kind` is its protocol, `name` its host and port, and `leaving`
+    means that it is stopping.
+    """
 
     node_id: str
     protocol: VersionNumber
     version: Version
     cluster_id: str
     epoch: int
+    kind: Annotated[str, msgspec.Meta(pattern=r"\A(?!agent\Z)\w{0,16}\Z")] = ""
+    name: Annotated[str, msgspec.Meta(max_length=2 * NAME_MAX)] = ""
+    leaving: bool = False
 
 
 class GatewayAnswer(msgspec.Struct, frozen=True):

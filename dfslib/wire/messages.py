@@ -19,6 +19,7 @@ from dfslib.wire.given_keys import OwnKeyBody, ReadingKeyBody
 from dfslib.wire.group import GroupBody
 from dfslib.wire.health import ClusterHealthBody
 from dfslib.wire.members import ExportBody
+from dfslib.wire.services import ServiceBody
 from dfslib.wire.stripes import LocatedStripe
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.versions import Version, VersionNumber
@@ -245,6 +246,7 @@ class ClusterBody(msgspec.Struct, frozen=True):
     health: ClusterHealthBody = ClusterHealthBody()
     snapshot_bytes: int = 0
     erasure_saved_bytes: int = 0
+    services: list[ServiceBody] = []
 
 
 class DfBody(msgspec.Struct, frozen=True):

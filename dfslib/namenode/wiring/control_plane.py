@@ -14,6 +14,7 @@ from dfslib.namenode.api.http.cluster import ClusterRoutes
 from dfslib.namenode.api.http.datanodes import DatanodeRoutes
 from dfslib.namenode.api.http.exporters import ExporterLinks, ExporterRoutes, reader_route
 from dfslib.namenode.api.http.gateways import GatewayRoutes
+from dfslib.namenode.api.http.hosts import host_route
 from dfslib.namenode.api.http.metrics import ArchiveCollector, ClusterCollector, Metrics
 from dfslib.namenode.api.page.app import PageRoutes
 from dfslib.namenode.blocks.layer import BlockLayer
@@ -72,7 +73,8 @@ class ControlPlane:
             *peers.namenodes.routes(),
             *PageRoutes(activity.body).routes(),
             *self.exporters.routes(),
-            *GatewayRoutes(acceptance).routes(),
+            *GatewayRoutes(acceptance, monitor.services).routes(),
+            host_route(engine, monitor.services),
             *backups.routes(),
             reader_route(trust, clients, engine),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),

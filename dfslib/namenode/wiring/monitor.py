@@ -13,6 +13,7 @@ from dfslib.namenode.cluster.health.census import Census
 from dfslib.namenode.cluster.health.facts import Facts, Skew, Snapshots, Space
 from dfslib.namenode.cluster.health.follower_clocks import FollowerClocks
 from dfslib.namenode.cluster.health.rules import assess
+from dfslib.namenode.cluster.health.services import CHECK_EVERY_S, Services
 from dfslib.namenode.cluster.health.status import ClusterStatus, MetadataStatus
 from dfslib.namenode.history.snapshots import freeing, table
 from dfslib.namenode.quotas.listing import RecentProjects
@@ -54,6 +55,7 @@ class Monitor:
             relies_on_own_disk=context.relies_on_own_disk,
         )
         self._status = ClusterStatus(blocks, self.metadata, peers.clients, peers.exporters, peers.namenodes)
+        self.services: Final = Services(store.engine, context.ports.clock)
         self._census = Census(blocks.context, blocks.repair)
         self._projects = RecentProjects(store.engine)
         self._followers = FollowerClocks(peers.namenodes, peers.tls, context.ports.clock)
@@ -63,6 +65,7 @@ class Monitor:
         """The last archived commit, and when the archive was last seen to advance or to be complete."""
         context.jobs.add("census", self._census.run_once, every_s=0.5)
         context.jobs.add("health", self._sample, every_s=0.5)
+        context.jobs.add("services", self.services.run_once, every_s=CHECK_EVERY_S)
         context.jobs.add("clocks", self._followers.run_once, every_s=10)
         context.jobs.add("project usage", self._projects.run_once, every_s=5)
 
@@ -80,14 +83,14 @@ class Monitor:
     def cluster(self, is_scoped: bool = False) -> ClusterBody:
         """Return the cluster's status, including its health.
 
-        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts, projects and schedules
-        are then left out, and do not affect the health state.
+        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts, services, projects and
+        schedules are then left out, and do not affect the health state.
         """
         facts = self.facts()
         if is_scoped:
             servers = [skew for skew in facts.skews if skew.role != "mount"]
-            facts = facts._replace(cluster=replace(facts.cluster, exports=[]), mounts=(), skews=servers, projects=())
-            facts = facts._replace(snapshots=Snapshots())
+            facts = facts._replace(mounts=(), skews=servers, projects=(), snapshots=Snapshots())
+            facts = facts._replace(cluster=replace(facts.cluster, exports=[], services=[]))
         return replace(facts.cluster, health=assess(facts))
 
     def facts(self) -> Facts:
@@ -97,7 +100,7 @@ class Monitor:
             return Facts(cluster, waiting=waiting)
         space = self._metadata_space()
         return Facts(
-            cluster,
+            replace(cluster, services=self.services.bodies()),
             drained={node.id for node in self._registry.all() if node.drained},
             blocks=self._census.counts(),
             copies_per_s=self._copies_per_s(),

@@ -25,6 +25,7 @@ from dfslib.wire.members import ExportBody
 from dfslib.wire.messages import ClusterBody, MetadataBody, NodeBody, RepairBody
 from dfslib.wire.mounts import MountBody
 from dfslib.wire.projects import ProjectBody
+from dfslib.wire.services import ServiceBody
 from tests.interleaving import chance
 
 GIB = 1 << 30
@@ -57,6 +58,10 @@ def mount(facts, **changes):
     return facts._replace(mounts=[*facts.mounts, replace(MOUNT, **changes)])
 
 
+def service(facts, kind):
+    return cluster(facts, services=[*facts.cluster.services, ServiceBody(kind, "a" * 32, "host\x1b", "1", 5.0)])
+
+
 def in_domains(facts, domains):
     return cluster(facts, nodes=[replace(one, domain=name) for one, name in zip(NODES, domains, strict=True)])
 
@@ -85,6 +90,8 @@ INDEPENDENT = {
     "mount_blocking": ("degraded", lambda f: mount(f, blocking_s=9.0)),
     "mount_changes_failed": ("degraded", lambda f: mount(f, lost=1)),
     "exports_unreachable": ("degraded", lambda f: cluster(f, exports=[ExportBody("/a\nb", "x", "away")])),
+    "agents_missing": ("degraded", lambda f: service(f, "agent")),
+    "gateways_down": ("degraded", lambda f: service(f, "S3")),
     "clock_skew": ("degraded", lambda f: f._replace(skews=[Skew("mount", "m", -120), Skew("datanode", "d", 0.1)])),
     "mount_evicted": ("info", lambda f: mount(f, evicted="by an operator")),
     "quota_nearly_full": ("info", lambda f: f._replace(projects=[FULL_PROJECT])),
@@ -140,7 +147,11 @@ def test_any_mix_of_conditions_reports_each_and_takes_the_worst_state():
         texts = [text for one in health.findings for text in (one.summary, one.impact, one.action)]
         assert all(text.isprintable() and text.endswith(".") for text in texts)
         if facts.blocks.unavailable:
-            assert not any("All files are readable" in text or "dfs forget" in text for text in texts)
+            assert not any("All files are readable" in text for text in texts)
+            assert {one.code for one in health.findings if "dfs forget" in one.action} <= {
+                "agents_missing",
+                "gateways_down",
+            }
         uncounted = assess(blocks(facts, is_complete=False))
         assert uncounted.state != "ok"
         assert not any("All files are readable" in one.impact for one in uncounted.findings)

@@ -15,6 +15,7 @@ from dfslib.model import NodeId
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.cluster.health.fsck import fsck
+from dfslib.namenode.cluster.health.services import Services
 from dfslib.namenode.cluster.heartbeats.removal import Removal
 from dfslib.namenode.cluster.membership.acceptance import LETTERS_MIN, Acceptance
 from dfslib.namenode.cluster.membership.registry import Datanode, NodeState
@@ -38,6 +39,9 @@ _STOPPING_S: Final = 10.0
 
 class Overview(Protocol):
     """Returns the cluster's status with its health. `Monitor` implements it."""
+
+    @property
+    def services(self) -> Services: ...
 
     def cluster(self, is_scoped: bool = False) -> ClusterBody: ...
 
@@ -132,8 +136,11 @@ class ClusterRoutes:
             )
 
     async def forget(self, request: web.Request) -> web.Response:
-        """Remove a datanode that is down and will not return."""
-        node_id = self._named(Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_FORGET)))
+        """Remove a datanode, gateway or volume agent that is down and will not return."""
+        params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_FORGET))
+        if await self._overview.services.forget(params.required("node").decode("utf-8", "replace")):
+            return await self.cluster(request)
+        node_id = self._named(params)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_STOPPING_S):
                 while (node := self._registry.get(node_id)) and node.leaving and not self._is_down(node):  # noqa: ASYNC110
@@ -160,7 +167,9 @@ class ClusterRoutes:
     async def revoke(self, request: web.Request) -> web.Response:
         """Remove a datanode and reject all its future requests."""
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_REVOKE))
-        await self._removal.revoke(self._named(params, also_away=True), by_force=params.flag("force"))
+        node = self._named(params, also_away=True)
+        await self._removal.revoke(node, by_force=params.flag("force"))
+        await self._overview.services.revoked(node)
         self._repair.changed()
         return await self.nodes(request)
 

@@ -8,6 +8,7 @@ from functools import partial
 from aiohttp import web
 
 from dfslib.model import ServerKind
+from dfslib.namenode.cluster.health.services import Service, Services
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.cluster.membership.trust import Signed
@@ -22,7 +23,8 @@ log = logging.getLogger("dfs.gateways")
 
 
 class GatewayRoutes:
-    def __init__(self, acceptance: Acceptance) -> None:
+    def __init__(self, acceptance: Acceptance, services: Services) -> None:
+        self._services = services
         self._acceptance = acceptance
         self._trust = acceptance.trust
 
@@ -35,8 +37,10 @@ class GatewayRoutes:
         signed.require(message.node_id)
         cluster.require_same(ServerKind.GATEWAY, message.cluster_id, message.epoch)
         self._acceptance.require(by, signed.request.remote or "")
-        if await self._acceptance.admit(by):
+        if is_new := await self._acceptance.admit(by):
             log.info(event("gateway admitted", node=by.node, address=signed.request.remote))
+        service = Service(message.kind or ServerKind.GATEWAY, by.node, message.name, message.version)
+        await self._services.heartbeat(service, is_leaving=message.leaving, is_new=is_new)
         root = self._trust.root
         token = gateway_token(root, by.node, self._trust.clock.wall_ns() / 1e9)
         return answer_json(GatewayAnswer(cluster.id, cluster.epoch, token, root.first.name, self._trust.key_for(by)))

@@ -46,6 +46,10 @@ def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
         ("missing_shards", "Unreachable shards that can be computed", sum(facts.blocks.missing_shards.values())),
     )
     found += _snapshot_metrics(facts)
+    text = "1 if a gateway or volume agent runs, 0 if it is missing"
+    found.append(GaugeMetricFamily("dfs_service_up", text, labels=["kind", "id", "name"]))
+    for service in facts.cluster.services:
+        found[-1].add_metric([service.kind, service.id, service.name], service.missing_since is None)
     found.append(
         GaugeMetricFamily("dfs_erasure_bytes", "Erasure-coded data by state, and the space saved", labels=["state"])
     )

@@ -17,6 +17,7 @@ from dfslib.namenode.cluster.health.facts import BlockCounts, Facts, Skew
 from dfslib.wire.health import CRITICAL, DEGRADED, INFO, LEVELS, OK, ClusterHealthBody, FindingBody
 from dfslib.wire.messages import NodeBody
 from dfslib.wire.projects import ProjectBody
+from dfslib.wire.services import AGENT
 
 SKEW_MAX_S: Final = 5.0
 """The largest clock skew that is not reported. It is far more than NTP leaves or a message takes, and less than the
@@ -46,6 +47,7 @@ def assess(facts: Facts) -> ClusterHealthBody:
             _group,
             _admission,
             _clients,
+            _services,
             _quotas,
             _clocks,
             _schedules,
@@ -424,6 +426,30 @@ def _clients(facts: Facts) -> _Findings:
             f"{_count(len(away), 'export is', 'exports are')} unreachable: {_names(away)}.",
             "The files below cannot be read. They are on the exporter's disk, not on the datanodes.",
             "Start the exporter, or remove the export's directory.",
+        )
+
+
+def _services(facts: Facts) -> _Findings:
+    missing = [one for one in facts.cluster.services if one.missing_since is not None]
+    if hosts := [one.id for one in missing if one.kind == AGENT]:
+        yield FindingBody(
+            "agents_missing",
+            DEGRADED,
+            f"The volume agent is missing on {_count(len(hosts), 'host')}: {_names(hosts)}.",
+            "Containers with DFS volumes cannot start there, and a crashed mount is not repaired.",
+            "Check the host, and its agent or volume plugin. If it is gone for good, run "
+            f"`dfs forget {shlex.quote(_printable(hosts[0]))}`.",
+        )
+    if gateways := [one for one in missing if one.kind != AGENT]:
+        names = [f"{one.id[:8]} ({one.kind} at {one.name})" for one in gateways]
+        running = {one.kind for one in facts.cluster.services if one.missing_since is None}
+        unserved = sorted({one.kind for one in gateways} - running)
+        yield FindingBody(
+            "gateways_down",
+            DEGRADED,
+            f"{_count(len(gateways), 'gateway is', 'gateways are')} unreachable: {_names(names)}.",
+            f"No gateway serves {' or '.join(unserved)}." if unserved else "Clients must use the other gateways.",
+            f"Start it, and see its log. If it is gone for good, run `dfs forget {gateways[0].id[:8]}`.",
         )
 
 

@@ -11,7 +11,7 @@ import { size, when } from "./names.js";
 import { plots } from "./plots.js";
 import { showProjects } from "./quotas.js";
 import { ask } from "./requests.js";
-import { balance, datanodes, mounts, namenodes } from "./servers.js";
+import { balance, datanodes, mounts, namenodes, services } from "./servers.js";
 import { checkLogin, isAdmin, seesEverything } from "./session.js";
 import { loadTokens, tokensCard } from "./tokens.js";
 import { update } from "./widgets.js";
@@ -22,7 +22,7 @@ const PROJECTS_EVERY_MS = 30_000; // listing thousands of projects is too slow f
 const MOUNTS_SHOWN = 100;
 
 const view = $("cluster");
-const parts = Object.fromEntries(["approvals", "figures", "plots", "nodes", "balance", "erasure", "namenodes", "mounts"].map((id) => [id, element("div", { id })]));
+const parts = Object.fromEntries(["approvals", "figures", "plots", "nodes", "balance", "erasure", "namenodes", "services", "mounts"].map((id) => [id, element("div", { id })]));
 const projectsCard = element("section", { id: "projects", className: "card" });
 view.append(...Object.values(parts), projectsCard, tokensCard);
 tokensCard.hidden = true;
@@ -93,6 +93,7 @@ function showView(cluster) {
   const hasDetails = isOpen && seesEverything;
   update(parts.nodes, (isOpen || cluster.nodes.length > 0) && card("Datanodes", datanodes(cluster, poll)));
   update(parts.namenodes, cluster.group.namenodes.length > 0 && card("Namenodes", namenodes(cluster)));
+  update(parts.services, cluster.services?.length > 0 && card("Gateways and volume agents", services(cluster)));
   if (isOpen && !projects) beginProjects();
   tokensCard.hidden = !(isAdmin && isOpen);
   fill("figures", async () => (isOpen ? figures(cluster, await get("cluster/df")) : []));

@@ -83,6 +83,13 @@ function mountState(mount) {
   return badge(mount.evicted ? "Evicted" : "Disconnected", "warn");
 }
 
+export function services({ services: listed }) {
+  const row = ({ kind, id, name, version, missing_since: since }) => ({
+    cells: [kind === "agent" ? "Volume agent" : `${kind} gateway ${id.slice(0, 8)}`, since === null ? "running" : "missing", version, name],
+  });
+  return table(["Service", "State", "Version", "Host"], listed.map(row));
+}
+
 export function mounts({ mounts: listed, count }) {
   const row = (mount) => ({
     cells: [mount.name, mountState(mount), mount.version, ...[mount.locks, mount.directories, mount.untold, mount.lost].map((number) => number.toLocaleString())],
