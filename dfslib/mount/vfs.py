@@ -571,6 +571,17 @@ class VFS:
             parent, name, FileType.FILE, stat.S_IMODE(mode), caller.uid, caller.gid,
             exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags), umask=umask,
         )  # fmt: skip
+        if (answer := self._naming.create_here(operation)) is not None:
+            attr, number = answer.attr, self._files.open_created(answer, flags)
+        else:
+            attr, number = await self._create(caller, operation, flags, kill_privileges=kill_privileges)
+        self._retries.done(caller)
+        return attr, self._passthrough.answer(number, flags)
+
+    async def _create(
+        self, caller: Caller, operation: wire.Create, flags: int, *, kill_privileges: bool
+    ) -> tuple[Attr, Handle]:
+        parent, name = operation.parent, operation.name
         epoch = self._naming.making(parent, name)
         try:
             with self._leases.changing_names:
@@ -584,8 +595,7 @@ class VFS:
             self._kernel.attributes_are_old(attr.ino)
         self._lookups.learn(directories, epoch)
         self._naming.made(parent, name, attr.ino, epoch)
-        self._retries.done(caller)
-        return attr, self._passthrough.answer(number, flags)
+        return attr, number
 
     async def create_unnamed(
         self, caller: Caller, parent: InodeId, mode: int, flags: int, umask: int = 0

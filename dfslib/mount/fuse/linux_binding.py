@@ -49,8 +49,8 @@ _READS_PER_ROUND: Final = 16
 """Requests to read before yielding to the event loop."""
 _QUEUED_MAX: Final = 1024
 """The most rounds of reading to reach a queued RELEASE. Programs keep adding requests, so the queue may never empty."""
-_READ_POLL_S: Final = 0.002
-"""Reads in progress are polled for, because an event for each would slow all reads."""
+_POLL_S: Final = 0.002
+"""The end of pending requests is polled for, because an event for each would slow all of them."""
 _LONG: Final = fuse.REQUEST_MAX // 2
 """A request of this size is a large write, which is usually followed by another."""
 _PRUNE_BATCH: Final = 512
@@ -119,8 +119,8 @@ class LinuxBinding:
         self._detached_since_s: dict[int, float] = {}
         """The same for closes that were answered early and are still running."""
         self._has_warned_of_invisible = False
-        self._idle = asyncio.Event()
-        """Set when the last pending request is answered."""
+        self._may_refuse = True
+        """Whether `FileSystem.refusal` may be an error. It reports when it becomes one, but not when it ends."""
         self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
         self._expects_long = False
         self._attaching = asyncio.Lock()
@@ -215,9 +215,8 @@ class LinuxBinding:
         """Wait up to _STOP_S for the pending requests."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_STOP_S):
-                while self._pending:
-                    self._idle.clear()
-                    await self._idle.wait()
+                while self._pending:  # noqa: ASYNC110
+                    await asyncio.sleep(_POLL_S)
 
     async def _finish(self) -> None:
         """Release the device, and cancel the requests that still run. Their written data stays buffered."""
@@ -261,7 +260,7 @@ class LinuxBinding:
         await self._read_queued()
         if reads := {unique for unique, one in self._pending.items() if one.op == Op.READ and one.node == ino}:
             while not reads.isdisjoint(self._pending):  # noqa: ASYNC110
-                await asyncio.sleep(_READ_POLL_S)
+                await asyncio.sleep(_POLL_S)
             await self._read_queued()
 
     async def _read_queued(self) -> None:
@@ -321,7 +320,8 @@ class LinuxBinding:
                 return
             if op != _STATFS:
                 self._was_used = True
-            refusal = self._fs.refusal()
+            refusal = self._fs.refusal() if self._may_refuse else None
+            self._may_refuse = refusal is not None
             if refusal is not None and self._requests.is_refused(request):
                 self._reply_error(unique, refusal.errno)
                 return
@@ -341,7 +341,7 @@ class LinuxBinding:
         if refusal is not None and op == Op.FLUSH:  # fail the call now, but still run the flush
             self._reply_error(unique, refusal.errno)
             self._begin(request)
-            self._remove_pending(unique)
+            self._pending.pop(unique, None)
             return
         self._begin(request)
         if self._detached_since_s and op in _CLOSES and unique in self._pending:  # a process closes files one by one
@@ -352,7 +352,7 @@ class LinuxBinding:
         self._pending[unique] = request
         task = self._tasks.start(self._serve(request))
         if task is None:
-            self._remove_pending(unique)
+            self._pending.pop(unique, None)
             return
         task.add_done_callback(partial(self._end, unique))
         self._running[unique] = task
@@ -370,14 +370,14 @@ class LinuxBinding:
         if found is None:
             asyncio.get_running_loop().call_soon(self._read_again, request)  # the caller is in the middle of an update
         elif isinstance(found, DfsError):
-            self._remove_pending(request.unique)
+            self._pending.pop(request.unique, None)
             self._reply_error(request.unique, found.errno)
         else:
             self._reply(request.unique, (found,))
             if threading.get_ident() == self._thread:
-                self._remove_pending(request.unique)
+                self._pending.pop(request.unique, None)
             elif self._loop is not None:
-                self._loop.call_soon_threadsafe(self._remove_pending, request.unique)
+                self._loop.call_soon_threadsafe(self._pending.pop, request.unique, None)
 
     def _read_again(self, request: KernelRequest) -> None:
         if request.unique in self._pending:
@@ -466,13 +466,13 @@ class LinuxBinding:
     def _detach(self, close: KernelRequest) -> None:
         """Answer a close now. It continues, and releases its locks once its data is committed."""
         self._detached_since_s[close.unique] = self._waiting_since_s.get(close.unique, math.inf)
-        self._remove_pending(close.unique)
+        self._pending.pop(close.unique, None)
         self._reply(close.unique, ())
 
     def _cancel(self, request: KernelRequest) -> None:
         """Fail a request with EINTR. If it has a task, the reply follows when that has undone its work."""
         if (task := self._running.get(request.unique)) is None:
-            self._remove_pending(request.unique)
+            self._pending.pop(request.unique, None)
             self._reply_error(request.unique, errno.EINTR)
         else:
             task.cancel()
@@ -482,12 +482,13 @@ class LinuxBinding:
 
         A FLUSH continues in the background, and releases its written data and locks when service resumes.
         """
+        self._may_refuse = True
         for unique, request in list(self._pending.items()):
             if request.op in (Op.RELEASE, Op.RELEASEDIR) or self._is_write_back(request):
                 continue  # no program waits for these
             if (task := self._running.get(unique)) is not None and request.op != Op.FLUSH:
                 task.cancel()
-            self._remove_pending(unique)
+            self._pending.pop(unique, None)
             self._reply_error(unique, refusal.errno)
         if isinstance(refusal, VolumeFenced):
             self._ended.set()
@@ -541,13 +542,7 @@ class LinuxBinding:
         if task.cancelled() and (request := self._pending.get(unique)) is not None:
             # Only a killed program's LOOKUP is interrupted, so nobody sees that error.
             self._reply_error(unique, _KEEPS_DENTRY if request.op == Op.LOOKUP else errno.EINTR)
-        self._remove_pending(unique)
-
-    def _remove_pending(self, unique: int) -> None:
-        """Remove a request from the pending ones."""
         self._pending.pop(unique, None)
-        if not self._pending:
-            self._idle.set()
 
     def _answer(self, unique: int, answer: KernelAnswer) -> None:
         if answer.error:

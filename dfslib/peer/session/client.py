@@ -101,8 +101,8 @@ class Writeback(Protocol):
         """Do `SessionClient.call` for an operation that `at_once` could not apply, within `limit_s` if given."""
         ...
 
-    def is_private(self, ino: InodeId) -> bool:
-        """See `SessionClient.is_private`."""
+    def takes_write(self, ino: InodeId, *, sync: bool) -> bool:
+        """See `SessionClient.takes_write`."""
         ...
 
     def is_missing(self, parent: InodeId, name: bytes) -> bool:
@@ -345,9 +345,12 @@ class SessionClient:
         """
         return None if self.writeback is None else self.writeback.at_once(operation)
 
-    def is_private(self, ino: InodeId) -> bool:
-        """Return whether no other client has seen the file. Only such files are written by `at_once`."""
-        return self.writeback is not None and self.writeback.is_private(ino)
+    def takes_write(self, ino: InodeId, *, sync: bool) -> bool:
+        """Return whether a write should try `at_once`, which takes only files that no other client has seen.
+
+        A write that must be synced gains from that only if it can share the request that flushes other operations.
+        """
+        return self.writeback is not None and self.writeback.takes_write(ino, sync=sync)
 
     async def ask(self, operation: Operation, *, patient: bool = False) -> Result:
         """Like `call`, but always send the operation to the namenode."""

@@ -160,6 +160,8 @@ class _Expiring:
 
     def pop(self, name: Name) -> InodeId | None:
         """Stop tracking the name and return its inode."""
+        if name not in self._led_to:
+            return None
         self._expire()
         return self._take(name)
 
@@ -396,6 +398,13 @@ class Dentries:
         """Like `unlinked`, for either name of a rename: the kernel keeps none of their old dentries."""
         self._pending_drops.pop(name, None)
         return self.unlinked(name)
+
+    def move(self, old: Name, new: Name) -> None:
+        """Move a known dentry as a rename does. No name may be possibly stale (`are_current`)."""
+        ino = self.unlinked(old)
+        assert ino is not None
+        self.unlinked(new)
+        self.learn(*new, ino)
 
     def forget(self, ino: InodeId) -> None:
         """Remove all names of an inode that the kernel has forgotten."""

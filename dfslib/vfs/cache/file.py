@@ -230,4 +230,6 @@ class File:
     @property
     def unreported_error(self) -> DfsError | None:
         """A write error that has not yet been reported to a handle that wrote."""
+        if not self.losses:
+            return None
         return next((handle.error for handle in self.handles if handle.wrote and handle.error is not None), None)

@@ -10,9 +10,7 @@ leases come with their own state and operation queue (writeback/), and snapshots
 
 from __future__ import annotations
 
-from collections import OrderedDict
-from collections.abc import Collection, Iterable
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 from dfslib.model import Attr, InodeId, is_in_snapshot
@@ -21,38 +19,28 @@ from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.wire.session import Content, Level, Recall
 
 _KEPT: Final = 1 << 13
-"""The ends of this many inodes' and names' leases are remembered. An older reply is not cached."""
-
-
-@dataclass(slots=True)
-class _Ends:
-    """The epochs in which this mount last changed an item, lost its lease on it, and released that lease by itself."""
-
-    changed_here: int = 0
-    lost: int = 0
-    released: int = 0
-
-
-_NEVER: Final = _Ends()
+"""At least this many ends of leases of each kind are remembered. An older reply is not cached."""
 
 
 class _Log:
-    """The latest ends of leases. Those up to the epoch `floor` are no longer recorded."""
+    """The epochs in which this mount last changed each item, lost its lease on it, and released that lease by itself.
+
+    Those up to the epoch `floor` may no longer be recorded.
+    """
 
     def __init__(self, floor: int = 0) -> None:
         self.floor = floor
-        self._ends: OrderedDict[InodeId | Name, _Ends] = OrderedDict()
+        self.changed_here: dict[InodeId | Name, int] = {}
+        self.lost: dict[InodeId | Name, int] = {}
+        self.released: dict[InodeId | Name, int] = {}
 
-    def __getitem__(self, item: InodeId | Name) -> _Ends:
-        return self._ends.get(item, _NEVER)
-
-    def note(self, item: InodeId | Name) -> _Ends:
-        """Return the item's record, for the caller to enter a new end."""
-        ends = self._ends[item] = self._ends.pop(item) if item in self._ends else _Ends()
-        if len(self._ends) > _KEPT:
-            oldest = self._ends.popitem(last=False)[1]
-            self.floor = max(self.floor, oldest.changed_here, oldest.lost)
-        return ends
+    def note(self, epochs: dict[InodeId | Name, int], item: InodeId | Name, epoch: int) -> None:
+        """Enter the current epoch in one of the three tables."""
+        epochs[item] = epoch
+        if len(epochs) > 2 * _KEPT:
+            self.floor = max(self.floor, sorted(epochs.values())[-_KEPT - 1])
+            for old in [one for one, noted in epochs.items() if noted <= self.floor]:
+                del epochs[old]
 
 
 class _NameChanges:
@@ -61,17 +49,17 @@ class _NameChanges:
     def __init__(self, leases: LeaseTable) -> None:
         self._leases = leases
         self._in_progress = 0
-        self._ended = 0
+        self.ended = 0
 
     def __enter__(self) -> None:
         self._in_progress += 1
 
     def __exit__(self, *_: object) -> None:
         self._in_progress -= 1
-        self._ended = self._leases.advance()
+        self.ended = self._leases.advance()
 
     def since(self, epoch: int) -> bool:
-        return self._in_progress > 0 or self._ended > epoch
+        return self._in_progress > 0 or self.ended > epoch
 
 
 class LeaseTable:
@@ -106,7 +94,8 @@ class LeaseTable:
         for ino in (*recall.inodes, *recall.contents, *recall.directories):
             self._lose(ino)
         for name in recall.names:
-            self._name_lost = self._names.note(name).lost = self.advance()
+            self._name_lost = self.advance()
+            self._names.note(self._names.lost, name, self.epoch)
             self.cache.name_changed(*name)
         for directory in recall.directories:
             self._read_recalled = self.epoch
@@ -127,16 +116,15 @@ class LeaseTable:
             self.cache.forget_listing(parent)
         return [None] if moves_directory else recall.inodes
 
-    def _lose(self, ino: InodeId) -> _Ends:
+    def _lose(self, ino: InodeId) -> None:
         self.cache.changed(ino)
-        ends = self._inodes.note(ino)
-        ends.lost = self.advance()
-        return ends
+        self._inodes.note(self._inodes.lost, ino, self.advance())
 
     def release(self, ino: InodeId) -> None:
         """Record that this mount is releasing its leases on an inode and its entries, which are no longer cached."""
-        ends = self._lose(ino)
-        self._released = ends.released = ends.lost
+        self._lose(ino)
+        self._released = self.epoch
+        self._inodes.note(self._inodes.released, ino, self.epoch)
 
     def changed_here(self, ino: InodeId) -> None:
         """Record a change of the inode by this mount."""
@@ -145,11 +133,23 @@ class LeaseTable:
 
     def outdate_answers(self, ino: InodeId) -> None:
         """Treat replies in flight about the inode as outdated, but keep what is cached."""
-        self._inodes.note(ino).changed_here = self.advance()
+        self._inodes.note(self._inodes.changed_here, ino, self.advance())
 
     def renamed(self, name: Name) -> None:
         """Record that this mount has renamed something from or to the name."""
-        self._names.note(name).changed_here = self.advance()
+        self._names.note(self._names.changed_here, name, self.advance())
+
+    def applied_here(self, directories: Iterable[Attr], names: Mapping[Name, InodeId | None]) -> None:
+        """Cache the result of a name change under an exclusive lease. It sent no request, so nothing overtook it."""
+        self.changes += 1
+        self.changing_names.ended = self.advance()
+        for attr in directories:
+            self._inodes.note(self._inodes.changed_here, attr.ino, self.epoch)
+            self.cache.learn(attr)
+        for (parent, name), ino in names.items():
+            if ino is None:
+                self.cache.name_changed(parent, name)
+            self.cache.enter(parent, name, ino)
 
     def disconnected(self) -> None:
         """End all leases, including those of replies in flight."""
@@ -194,12 +194,12 @@ class LeaseTable:
 
     def has_changed(self, ino: InodeId, epoch: int) -> bool:
         """Return whether any client, including this mount, may have changed the inode."""
-        ends = self._inodes[ino]
-        return self._inodes.floor > epoch or ends.changed_here > epoch or ends.lost > epoch
+        log = self._inodes
+        return log.floor > epoch or log.changed_here.get(ino, 0) > epoch or log.lost.get(ino, 0) > epoch
 
     def others_have_changed(self, ino: InodeId, epoch: int) -> bool:
         """Return whether another client is known to have changed the inode, or could do so unnoticed."""
-        return self._disconnected > epoch or self._inodes[ino].lost > epoch
+        return self._disconnected > epoch or self._inodes.lost.get(ino, 0) > epoch
 
     def may_have_changed_elsewhere(self, ino: InodeId, epoch: int) -> bool:
         """Like `has_changed`, without this mount's own changes."""
@@ -207,14 +207,14 @@ class LeaseTable:
 
     def name_has_changed(self, name: Name, epoch: int) -> bool:
         """Return whether another client may have changed the name."""
-        return self._names.floor > epoch or self._names[name].lost > epoch
+        return self._names.floor > epoch or self._names.lost.get(name, 0) > epoch
 
     def was_renamed(self, name: Name, epoch: int) -> bool:
         """Return whether this mount has renamed from or to it. If that is unknown, `name_has_changed` is true."""
-        return self._names[name].changed_here > epoch
+        return self._names.changed_here.get(name, 0) > epoch
 
     def was_any_released(self, inodes: Iterable[InodeId], epoch: int) -> bool:
         """Return whether any of the inodes may have been passed to `release`."""
         if self._released <= epoch:
             return False
-        return self._inodes.floor > epoch or any(self._inodes[ino].released > epoch for ino in inodes)
+        return self._inodes.floor > epoch or any(self._inodes.released.get(ino, 0) > epoch for ino in inodes)

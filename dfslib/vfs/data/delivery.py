@@ -124,7 +124,7 @@ class Delivery:
 
     def commit_here(self, batch: Batch) -> Delivered | None:
         """Commit a batch locally if the file is private to this mount, or return None. Raises the namenode's errors."""
-        if not self._session.is_private(self._ino):
+        if not self._session.takes_write(self._ino, sync=batch.sync):
             return None
         operation = self._operation(batch, None, self._locks.generation(self._ino), 0)
         answer = self._session.at_once(operation)

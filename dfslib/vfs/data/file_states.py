@@ -107,12 +107,15 @@ class FileStates:
             file.layouts.forget()
         if file.is_overtaken(answer.attr.version, epoch):  # reads showed the batch on top of later changes
             self.invalidate_pages(file)
-        self._leases.changed_here(file.ino)
+        self._leases.outdate_answers(file.ino)
         if answer.attr.ctime_ns < file.attr.ctime_ns:  # `present` has shown a later ctime than the write's
             self._kernel.drop_attributes(file.ino)
         file.learn(answer.attr, epoch, fresh=file.fresh)
         if file.fresh:
+            self._cache.forget_layout(file.ino)
             self._cache.learn(answer.attr)
+        else:
+            self._cache.changed(file.ino)
         if not file.watched:  # the version may include other clients' writes
             self._doubt_content(file)
             file.watched = not has_changed  # after one invalidation, the namenode sends no more
@@ -141,6 +144,12 @@ class FileStates:
     def names_changed_here(self) -> None:
         """Mark all open files' attributes as outdated: their link counts may have changed."""
         for file in self._files.values():
+            file.fresh = False
+
+    def name_changed_here(self, ino: InodeId) -> None:
+        """Mark the attributes of an inode as outdated after this mount has removed or moved one of its names."""
+        self._leases.changed_here(ino)
+        if (file := self._files.get(ino)) is not None:
             file.fresh = False
 
     def everything_changed(self) -> None:

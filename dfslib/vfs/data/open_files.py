@@ -108,11 +108,13 @@ class OpenFiles:
 
         answer, epoch = await self._request_open(operation, refuse)
         file, _, number = self._opened(answer, epoch, flags)
-        if answer.created:
-            file.synced(file.begin_sync())
-        elif flags & os.O_TRUNC:
+        if not answer.created and flags & os.O_TRUNC:
             await self._truncate(file, number, kill_privileges)
         return self.states.present(file.attr), number, answer.directories
+
+    def open_created(self, answer: wire.Attributes, flags: int) -> Handle:
+        """Open a file that was created under an exclusive lease in this step of the event loop."""
+        return self._opened(answer, self._leases.epoch, flags)[2]
 
     async def open(
         self, ino: InodeId, flags: int, *, kill_privileges: bool, refuse: Callable[[Attr], bool] = lambda _: False
@@ -201,6 +203,8 @@ class OpenFiles:
                 file.synced(file.begin_sync())
         else:
             self.states.learn(answer.attr, epoch)
+        if answer.created:
+            file.synced(file.begin_sync())
         file.keep_receipt(answer.receipt, self._clock.monotonic_s())
         if answer.extents is not None and not changed:
             file.layouts.learn_whole(self._parts.layout(answer))
@@ -377,7 +381,8 @@ class OpenFiles:
             raise InvalidArgument("the offset must not be negative")
         append = append and not by_kernel  # the kernel writes pages back at their own offsets
         writer = self._writer(handle.file)
-        handle.check_write_after_loss(None if append else offset, writer.size, self._clock.monotonic_s())
+        if handle.loss is not None:
+            handle.check_write_after_loss(None if append else offset, writer.size, self._clock.monotonic_s())
         handle.wrote = True
         self._kernel.used(handle)
         await writer.write(

@@ -33,12 +33,16 @@ class UnreportedOpens:
         self._close = close
         self._reporting: dict[InodeId, asyncio.Task[None]] = {}
 
+    def include(self, ino: InodeId) -> bool:
+        """Return whether the file is open and the namenode may not know that."""
+        file = self._files.get(ino)
+        return file is not None and not file.opens and bool(file.handles)
+
     async def report(self, inodes: Collection[InodeId | None] = (None,)) -> None:
         """Report those of the inodes that are open, waiting at most the session's timeout. A None selects all files."""
         all_of_them = None in inodes
         for ino in self._files if all_of_them else filter(None, inodes):
-            file = self._files.get(ino)
-            if file is not None and not file.opens and file.handles and ino not in self._reporting:
+            if self.include(ino) and ino not in self._reporting:
                 self._reporting[ino] = self._tasks.spawn(self._report(ino), "report open")
         if not self._reporting:
             return

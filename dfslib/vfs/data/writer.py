@@ -120,7 +120,9 @@ class Writer:
 
         It is capped: an append for which other clients have left no space fails at its commit.
         """
-        return min(max([committed, *(batch.overlay.end for batch in self._batches())]), FILE_SIZE_MAX)
+        for batch in self._batches():
+            committed = max(committed, batch.overlay.end)
+        return min(committed, FILE_SIZE_MAX)
 
     @property
     def pending_bytes(self) -> int:
@@ -196,7 +198,7 @@ class Writer:
         """Return the uncommitted parts of [start, end) in order."""
         gaps = [(start, end)]
         found: list[tuple[int, memoryview]] = []
-        for batch in reversed(list(self._batches())):
+        for batch in reversed(self._batches()):
             left: list[tuple[int, int]] = []
             for low, high in gaps:
                 for offset, data in batch.overlay.find(low, high):
@@ -214,10 +216,8 @@ class Writer:
         """Return the uncommitted bytes with their offsets, in the order in which they must be written."""
         return _pieces_of(self._batches())
 
-    def _batches(self) -> Iterator[Batch]:
-        yield from self._queue
-        if self._current is not None:
-            yield self._current
+    def _batches(self) -> Sequence[Batch]:
+        return self._queue if self._current is None else (*self._queue, self._current)
 
     # ------------------------------------------------------------------------------------------------ writing
 
@@ -252,14 +252,16 @@ class Writer:
             self.seal()
         batch = self._current
         if batch is None:
-            batch = self._current = Batch(append=append, base=self.size, born_s=self._context.clock.monotonic_s())
+            base = self.size if append else 0
+            batch = self._current = Batch(append=append, base=base, born_s=self._context.clock.monotonic_s())
         before = batch.size_bytes
         # A batch's appends stay contiguous, even if another client has appended since the first.
         position = max(batch.base, batch.overlay.end) if append else offset
         batch.overlay.write(position, data)
         if position != offset:
             self._context.invalidate_pages(self.file)
-        self._context.budget.give(len(data) - (batch.size_bytes - before))  # overwritten bytes count once
+        if overwritten := len(data) - (batch.size_bytes - before):  # such bytes count once
+            self._context.budget.give(overwritten)
         batch.mtime_ns, self._written_s = now_ns, self._context.clock.monotonic_s()
         batch.kill_privileges |= kill_privileges
         ends_page = offset % mmap.PAGESIZE != 0 and (offset + len(data)) % mmap.PAGESIZE == 0
@@ -447,7 +449,7 @@ class Writer:
     def follow_end(self) -> None:
         """Move uncommitted appends to the file's new end, unless the new size may already include them."""
         end = self.file.attr.size
-        if self._is_committing_append or not self.appends_elsewhere(end):
+        if self.idle or self._is_committing_append or not self.appends_elsewhere(end):
             return
         self._context.invalidate_pages(self.file)
         for batch in self._batches():

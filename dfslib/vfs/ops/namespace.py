@@ -1,4 +1,8 @@
-"""Creates, removes and renames names, and updates the caches: the namenode notifies only other clients."""
+"""Creates, removes and renames names, and updates the caches: the namenode notifies only other clients.
+
+A change under an exclusive lease happens in one step of the event loop, and its result is simply cached. Any other can
+overlap with replies and recalls, so its names are uncertain while it is in flight.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +52,20 @@ class NamespaceOps:
         self.made(operation.parent, operation.name, attr.ino, epoch)
         return attr
 
+    def create_here(self, operation: wire.Create) -> wire.Attributes | None:
+        """Create a name under an exclusive lease, for the kernel. Return None if that needs a request."""
+        if self._session.has_abandoned or (answer := self._session.at_once(operation)) is None:
+            return None
+        assert isinstance(answer, wire.Attributes)
+        self._applied_here(answer.directories, {(operation.parent, operation.name): answer.attr.ino})
+        self._names.learn(operation.parent, operation.name, answer.attr.ino)
+        return answer
+
+    def _applied_here(self, directories: Sequence[Attr], names: Mapping[Name, InodeId | None]) -> None:
+        self._leases.applied_here(directories, names)
+        for attr in directories:
+            self._kernel.attributes.renew(attr)
+
     def making(self, parent: InodeId, name: bytes) -> int:
         """Drop a name that is about to be created. Return the epoch from which replies about it are fresh."""
         epoch = self._changing_names(parent)
@@ -83,14 +101,17 @@ class NamespaceOps:
         return attr
 
     async def unlink(self, parent: InodeId, name: bytes) -> None:
-        await self._change_names(wire.Unlink(parent, name), (parent, name))
-        self._names.unlinked((parent, name))
+        await self._remove(wire.Unlink(parent, name), (parent, name))
 
     async def rmdir(self, parent: InodeId, name: bytes) -> None:
-        (removed,) = await self._change_names(wire.Rmdir(parent, name), (parent, name))
-        self._names.unlinked((parent, name))
-        if removed is not None:
+        if (removed := await self._remove(wire.Rmdir(parent, name), (parent, name))) is not None:
             self._cache.forget_names(removed)
+
+    async def _remove(self, operation: wire.Unlink | wire.Rmdir, name: Name) -> InodeId | None:
+        """Return the inode that the name led to, if known."""
+        (removed,) = self._change_here(operation, name) or await self._change_names(operation, name)
+        self._names.unlinked(name)
+        return removed
 
     async def rename(
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int
@@ -101,12 +122,21 @@ class NamespaceOps:
         check_name(new_name)
         whiteout = (caller.uid, caller.gid) if flags & RENAME_WHITEOUT else None
         old, new = (parent, name), (new_parent, new_name)
-        moves = {old: new, new: old} if exchange else {old: new}
+        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & RENAME_NOREPLACE), exchange, whiteout)
+        is_plain = not exchange and self._files.settled and self._names.are_current() and self._names.find(*old)
+        if is_plain and self._change_here(operation, old, new):
+            self._leases.renamed(old)
+            self._leases.renamed(new)
+            self._names.move(old, new)
+        else:
+            await self._rename(operation, old, new)
+
+    async def _rename(self, operation: wire.Rename, old: Name, new: Name) -> None:
+        moves = {old: new, new: old} if operation.exchange else {old: new}
         dentries = {source: self._names.dentry(source) for source in moves}
         began = self._leases.epoch
         for source in moves:
             await self._files.before_renaming(*source)
-        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & RENAME_NOREPLACE), exchange, whiteout)
         epoch = self._leases.epoch
         moved = {source: self._lookups.leads_to(source) for source in moves}
         await self._change_names(operation, old, new)
@@ -146,12 +176,27 @@ class NamespaceOps:
         """Return the last known inode of each name, or None."""
         return [self._cache.find(*one) or self._names.find(*one) for one in names]
 
+    def _change_here(self, operation: wire.Operation, *names: Name) -> list[InodeId | None] | None:
+        """Like `_change_names`, under an exclusive lease and not for an exchange. Return None if that fails."""
+        if (led_to := self._writeback.find_names(names, self._cache)) is None or self._session.has_abandoned:
+            return None
+        ino, last = led_to[0], led_to[-1]
+        if ino is None or (last is not None and self._files.unreported.include(last)):
+            return None
+        if (answer := self._session.at_once(operation)) is None:
+            return None
+        assert isinstance(answer, wire.Done)
+        if len(names) == 1:
+            self._applied_here(answer.directories, {names[0]: None})
+        elif last != ino:  # a rename between two names of one file removes neither
+            self._applied_here(answer.directories, {names[0]: None, names[1]: ino})
+        for one in filter(None, led_to):
+            self._files.states.name_changed_here(one)
+        return led_to
+
     async def _change_names(self, operation: wire.Operation, *names: Name) -> list[InodeId | None]:
         """Send an unlink, rmdir or rename. Return the inodes that the names led to, if known."""
         led_to = self.where(names)
-        for one in names:
-            if self._writeback.lacks(*one) and (ino := self._cache.find(*one)) and (attr := self._cache.attr(ino)):
-                self._writeback.learn(*one, attr)
         self._files.states.names_changed_here()
         epoch = self._changing_names(*{parent for parent, _ in names})
         for one in names:  # they are unknown until the request completes

@@ -112,17 +112,15 @@ class ExclusiveLeases:
             self._changing.subtract(directories)
             self._changing = +self._changing
 
-    @contextmanager
-    def being_written(self, files: Sequence[InodeId]) -> Iterator[None]:
-        """Mark a change of these files' content or attributes as in flight."""
+    def begin_writing(self, files: Sequence[InodeId]) -> None:
+        """Mark a change of these files' content or attributes as in flight, until `end_writing`."""
         for ino in files:
-            self._changing[ino] += 1
-        try:
-            yield
-        finally:
-            for ino in files:
-                if (left := self._changing.pop(ino) - 1) > 0:
-                    self._changing[ino] = left
+            self._changing[ino] = self._changing.get(ino, 0) + 1
+
+    def end_writing(self, files: Sequence[InodeId]) -> None:
+        for ino in files:
+            if (left := self._changing.pop(ino) - 1) > 0:
+                self._changing[ino] = left
 
     async def free_below(self, directories: Sequence[InodeId]) -> None:
         """Return the exclusive leases of all subdirectories of these directories, and wait until that is done."""
@@ -151,7 +149,7 @@ class ExclusiveLeases:
         self._idle_since_s.pop(change.parent, None)
         if isinstance(change, wire.Rename):
             self._idle_since_s.pop(change.new_parent, None)
-        if not isinstance(change, wire.Unlink | wire.Rmdir):
+        if not isinstance(change, (wire.Unlink, wire.Rmdir)):
             self._is_emptying = False
             return
         if self._is_emptying and not self._keys.has_names(change.parent):

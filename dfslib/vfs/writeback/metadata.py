@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -19,7 +19,8 @@ from dfslib.model import SNAPSHOTS, Attr, InodeId, is_in_snapshot
 from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.tasks import Tasks
-from dfslib.vfs.cache.dentries import Dentries
+from dfslib.vfs.cache.dentries import Dentries, Name
+from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
 from dfslib.vfs.writeback.leased_keys import LeasedKeys, NotLeased
 from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue, Uploads
@@ -92,18 +93,8 @@ class MetadataWriteback:
 
     async def call(self, operation: wire.Operation, ask: Call, limit_s: float | None) -> wire.Result:
         """See `session.client.Writeback`."""
-        losses = self._steps.losses
-        if (
-            isinstance(operation, _NameChange)
-            and not self._session.has_lease
-            and self._keys.has_names(operation.parent)
-        ):
-            await ask(wire.RENEW)  # any answer renews the lease, and this one waits for no disk
-            if (answer := self.at_once(operation)) is not None:
-                return answer
         if isinstance(operation, _NameChange):
-            self._directories.expect(operation)
-            self._directories.resume(self._leases_for(operation))
+            return await self._call_name_change(operation, ask, limit_s)
         if isinstance(operation, wire.Release):  # inodes that are cached under an exclusive lease keep their leases
             operation = replace(operation, inodes=self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
@@ -114,25 +105,22 @@ class MetadataWriteback:
             return await self._look_up_unknown(operation, ask, limit_s)
         if isinstance(operation, wire.ReadDirectory) and (entries := await self._list_without_flush(operation, ask)):
             return entries
-        if isinstance(operation, _NameChange) and await self._prepare(operation, ask, limit_s):
-            self._require_no_loss(operation, losses)
-            if (answer := self.at_once(operation)) is not None:
-                return answer
         if self._directories.asking or self._steps:
+            losses = self._steps.losses
             await self._flush_before(operation, limit_s)
-        self._require_no_loss(operation, losses)
-        if (answer := self.at_once(operation)) is not None:  # the queue was full, or the lease had expired
-            return answer
-        if isinstance(operation, _NameChange):
-            return await self._change(operation, ask, limit_s)
+            self._require_no_loss(operation, losses)
+            if (answer := self.at_once(operation)) is not None:  # the queue was full, or the lease had expired
+                return answer
         files = wire.named_in(operation) if isinstance(operation, _FILE_CHANGES) else []
-        with self._directories.being_written(files):
+        self._directories.begin_writing(files)
+        try:
             if files and self._steps:  # more may have been queued for them meanwhile
                 await self._flush_before(operation, limit_s)
             mark = self._steps.mark()
-            with self._disowning_in_doubt(files):
-                answer = await ask(operation)
-        if isinstance(operation, wire.Write | wire.Commit):
+            answer = await self._ask_about(files, operation, ask)
+        finally:
+            self._directories.end_writing(files)
+        if isinstance(operation, (wire.Write, wire.Commit)):
             self._steps.note_direct_write()
         for attr in attrs_in(answer):
             self._keys.learn_version(attr)
@@ -148,15 +136,34 @@ class MetadataWriteback:
             self._keys.forget(operation.ino)  # its ctime has changed
         return answer
 
-    @contextmanager
-    def _disowning_in_doubt(self, files: Sequence[InodeId]) -> Iterator[None]:
-        """Stop treating the files as private if the outcome of a change is unknown.
+    async def _call_name_change(self, operation: _NameChange, ask: Call, limit_s: float | None) -> wire.Result:
+        """Apply it locally if a lease or a name is all that is missing, and otherwise at the namenode."""
+        losses = self._steps.losses
+        if not self._session.has_lease and self._keys.has_names(operation.parent):
+            await ask(wire.RENEW)  # any answer renews the lease, and this one waits for no disk
+            if (answer := self.at_once(operation)) is not None:
+                return answer
+        self._directories.expect(operation)
+        self._directories.resume(self._leases_for(operation))
+        if await self._prepare(operation, ask, limit_s):
+            self._require_no_loss(operation, losses)
+            if (answer := self.at_once(operation)) is not None:
+                return answer
+        if self._directories.asking or self._steps:
+            await self._flush_before(operation, limit_s)
+        self._require_no_loss(operation, losses)
+        if (answer := self.at_once(operation)) is not None:  # the queue was full, or the lease had expired
+            return answer
+        return await self._change(operation, ask, limit_s)
+
+    async def _ask_about(self, files: Sequence[InodeId], operation: wire.Operation, ask: Call) -> wire.Result:
+        """Send a request that changes these files. If its outcome is unknown, stop treating them as private.
 
         A cancelled or timed-out change may still be applied. Later operations would then name an outdated version and
         be rejected.
         """
         try:
-            yield
+            return await ask(operation)
         except BaseException as error:
             if not isinstance(error, DfsError) or error.retryable:
                 for ino in files:
@@ -358,7 +365,7 @@ class MetadataWriteback:
     @property
     def unflushed_opens(self) -> Mapping[InodeId, int]:
         """The net number of unflushed opens of each file. It is negative if closes prevail."""
-        return self._steps.opens
+        return self._steps.opens()
 
     def unflushed_files(self) -> set[InodeId]:
         """Return the inodes whose creation is not flushed yet."""
@@ -396,14 +403,24 @@ class MetadataWriteback:
         """See `session.client.Writeback`."""
         return self._keys.lacks(parent, name) and self._directories.is_quiet(parent) and self._session.has_lease
 
-    def lacks(self, parent: InodeId, name: bytes) -> bool:
-        """Return whether the directory is leased but the name would need a lookup at the namenode."""
-        return self._keys.is_unknown(parent, name) and self._directories.is_quiet(parent)
+    def find_names(self, names: Sequence[Name], cache: InodeCache) -> list[InodeId | None] | None:
+        """Return the inode of each name, or None unless all are leased and known.
 
-    def learn(self, parent: InodeId, name: bytes, attr: Attr) -> None:
-        """Cache a name that it `lacks` from a listing. The name must not have changed since."""
-        self._keys.learn_name(parent, name, attr)
-        self._directories.keep_small()
+        A large directory is leased without its entries. Those in `cache`, as from a listing, then need no lookup.
+        """
+        found = []
+        for parent, name in names:
+            if self._keys.is_unknown(parent, name):
+                ino = cache.find(parent, name) if self._directories.is_quiet(parent) else None
+                if ino is None or (attr := cache.attr(ino)) is None:
+                    return None
+                self._keys.learn_name(parent, name, attr)
+                self._directories.keep_small()
+            try:
+                found.append(self._keys.find(parent, name))
+            except NotLeased:
+                return None
+        return found
 
     def _close(self, request: wire.Close) -> wire.Result | None:
         """Queue a close after the file's other operations. Return None if the queue is empty."""
@@ -438,6 +455,8 @@ class MetadataWriteback:
 
     def _write_bytes(self, request: wire.Write) -> wire.Result:
         """Queue a write, whose bytes are stored when the queue is flushed."""
+        if not self.takes_write(request.ino, sync=request.sync):
+            raise NotLeased
         self._directories.require_quiet_file(request.ino)
         self._keys.require_changeable(request.ino)
         if (
@@ -451,10 +470,14 @@ class MetadataWriteback:
         replaced = attr.ino if overwrites else wire.NOTHING
         step = wire.Step(replace(request, version=before.version), now_ns, attr.ino, replaced, named=attr.nlink > 0)
         offset = before.size if request.append else 0
-        self._steps.add_write(step, attr, offset)
+        self._steps.add(step, attr, offset)
         self.completed += 1
         self._contents.written(before, offset, request.pieces, attr)
         return wire.Attributes(attr, offset=offset, synced=True)
+
+    def takes_write(self, ino: InodeId, *, sync: bool) -> bool:
+        """See `session.client.Writeback`."""
+        return self._keys.is_private(ino) and (not sync or bool(self._steps))
 
     def is_asking_for(self, directory: InodeId) -> bool:
         """Return whether a lease request or downgrade is in flight for the directory."""
@@ -538,7 +561,7 @@ class MetadataWriteback:
         attr = self._keys.run(request, ino, now_ns)
         assert attr is not None
         self._directories.expect(request)
-        self._steps.add_create(wire.Step(request, now_ns, attr.ino), attr)
+        self._steps.add(wire.Step(request, now_ns, attr.ino), attr)
         self.completed += 1
         self._keys.made(request.parent, attr)
         after = [self._keys.attr(request.parent)]

@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Final, Protocol
 
+from msgspec import Struct
+
 from dfslib.errors import BlockGone, DfsError, InputOutput, NoSpace, SessionLost
 from dfslib.model import Attr, Buffer, InodeId
 from dfslib.peer.session.client import SessionClient
@@ -49,6 +51,18 @@ class Uploads(Protocol):
         """
 
 
+class _Queued(Struct, frozen=True, gc=False):
+    """A step, with what a replay or lost+found needs to know about it."""
+
+    step: wire.Step
+    attr: Attr | None
+    """The attributes of the inode that it has created or written."""
+    base: int
+    """The offset that the pieces of a write are relative to."""
+    size: int
+    """The bytes that its file content takes in a frame."""
+
+
 class OperationQueue:
     """The unflushed operations, as `wire.Step`. Implements `replay.Channel`. `mount` is the mount's name."""
 
@@ -62,10 +76,9 @@ class OperationQueue:
         self._names = names
         self._lost: OrderedDict[InodeId, DfsError] = OrderedDict()
         """The error of each inode that has lost a change, until it is reported to a program."""
-        self._steps: deque[wire.Step] = deque()
+        self._steps: deque[_Queued] = deque()
         self._bytes = 0
         """The bytes of file content in the queue."""
-        self._opened: Counter[InodeId] = Counter()
         self._count = 0
         """The number of steps ever queued, which is also the sequence number of the last one."""
         self._last_change = 0
@@ -87,12 +100,6 @@ class OperationQueue:
         """The namenode has refused some of them. Nothing counts as flushed until the replay is over."""
         self._paths: dict[InodeId, str] = {}
         """Where the steps took place, noted when the connection ended: the mount forgets its names then."""
-        self._written: dict[InodeId, Attr] = {}
-        """The attributes of the files that the steps write."""
-        self._bases: dict[int, int] = {}
-        """The offset that the pieces of each write are relative to, by the sequence number of its step."""
-        self._created: dict[InodeId, Attr] = {}
-        """The initial attributes of the inodes that the steps create."""
         self._broken: dict[InodeId, DfsError] = {}
         """Inodes that are not in the state that later steps of the replay expect, with the cause."""
         self._loss: DfsError | None = None
@@ -114,10 +121,12 @@ class OperationQueue:
         """Whether another step may be queued: the queue is not full, and the namenode accepts flushes."""
         return self._delay is None and len(self._steps) < UNFLUSHED_MAX and self._bytes < _QUEUED_BYTES_MAX
 
-    @property
     def opens(self) -> Mapping[InodeId, int]:
-        """The net number of opens of each file among the steps."""
-        return self._opened
+        """Return the net number of opens of each file among the steps."""
+        counts: Counter[InodeId] = Counter()
+        for one in self._steps:
+            counts[one.step.ino] += one.step.opens
+        return {ino: count for ino, count in counts.items() if count}
 
     def note_space(self, has_room: bool) -> None:
         """Record whether the namenode allows steps to carry file content."""
@@ -129,21 +138,18 @@ class OperationQueue:
 
     def made(self) -> set[InodeId]:
         """Return the inodes that the steps create."""
-        return {one.ino for one in self._steps if isinstance(one.operation, wire.Create)}
+        return set(_attrs(self._steps, wire.Create))
 
     def growth(self, project: InodeId) -> Amount:
         """Return the most that the steps add to a project."""
-        size = files = 0
-        for step in self._steps:
-            if isinstance(step.operation, wire.Write) and self._written[step.ino].project == project:
-                size += step.operation.size
-            elif isinstance(step.operation, wire.Create):
-                files += self._created[step.ino].project == project
-        return Amount(size, files)
+        inside = [one.step.operation for one in self._steps if one.attr is not None and one.attr.project == project]
+        size = sum(one.size for one in inside if isinstance(one, wire.Write))
+        return Amount(size, sum(isinstance(one, wire.Create) for one in inside))
 
     def removed(self) -> set[InodeId]:
         """Return the inodes that the steps may leave without a name."""
-        return {_destroyed(one) for one in self._steps if not isinstance(one.operation, wire.Write)} - {wire.NOTHING}
+        steps = (one.step for one in self._steps if not isinstance(one.step.operation, wire.Write | wire.SetAttr))
+        return set(map(_destroyed, steps)) - {wire.NOTHING}
 
     def raise_lost(self, ino: InodeId) -> None:
         """Raise the error of a lost change of the inode, once."""
@@ -171,33 +177,26 @@ class OperationQueue:
 
     def note_paths(self) -> None:
         """Remember where the steps took place, for a replay."""
-        for step in self._steps:
-            for ino in located(step):
+        for one in self._steps:
+            for ino in located(one.step):
                 if ino not in self._paths:
                     self._paths[ino] = self._names.path_to(ino)
-
-    def add_write(self, step: wire.Step, file: Attr, base: int) -> None:
-        self._written[step.ino] = file
-        self.add(step)
-        self._bases[self._count] = base
 
     def unflushed_writes(self) -> Iterator[tuple[Attr, str, list[tuple[int, Buffer]]]]:
         """Yield the file, its path and the bytes with their offsets for each queued write, in order."""
         self.note_paths()
-        for number, step in enumerate(self._steps, self._count_flushed + 1):
-            if isinstance(step.operation, wire.Write):
-                base = self._bases[number]
-                pieces: list[tuple[int, Buffer]] = [(base + one.offset, one.data) for one in step.operation.pieces]
-                yield self._written[step.ino], self._paths[step.ino], pieces
+        files = _attrs(self._steps, wire.Write)
+        for one in self._steps:
+            if isinstance(write := one.step.operation, wire.Write):
+                pieces: list[tuple[int, Buffer]] = [(one.base + piece.offset, piece.data) for piece in write.pieces]
+                yield files[write.ino], self._paths[write.ino], pieces
 
-    def add_create(self, step: wire.Step, attr: Attr) -> None:
-        self._created[step.ino] = attr
-        self.add(step)
-
-    def add(self, step: wire.Step) -> None:
-        self._steps.append(step)
-        self._count_opens(step.ino, step.opens)
-        self._bytes += _size_of(step)
+    def add(self, step: wire.Step, attr: Attr | None = None, base: int = 0) -> None:
+        """Queue a step. For `attr` and `base`, see `_Queued`."""
+        write = step.operation
+        size = write.size + _PIECE_BYTES * len(write.pieces) if isinstance(write, wire.Write) else 0
+        self._steps.append(_Queued(step, attr, base, size))
+        self._bytes += size
         self._count += 1
         replaced = () if step.replaced == wire.NOTHING else (step.replaced,)  # it may have another name, or be open
         for ino in (*_touched(step), *replaced):
@@ -262,25 +261,25 @@ class OperationQueue:
                     log.warning(event("replaying unflushed changes", changes=len(self._steps), reason=error))
                     await self._replay()
                 else:
-                    for _ in some:
-                        self._remove_first()
+                    self._remove_first(len(some))
                 self._unexpected = 0
                 self._wake_waiters()
             self._paths.clear()
         finally:
             self._flusher, self._may_upload = None, True
 
-    async def _send_batch(self, steps: list[wire.Step]) -> None:
+    async def _send_batch(self, batch: list[_Queued]) -> None:
         """Like `follow`, but send large or many writes straight to the datanodes.
 
         If that fails, the namenode keeps their bytes until the datanodes accept them. Programs have closed these files,
         so they must not be lost, and waiting would also hold up the removals that free space.
         """
+        steps = [one.step for one in batch]
         repeats: list[str] = []
         is_uploaded = False
         try:
             if self._may_upload:
-                async with self._uploads.uploaded(steps, self._written) as commits:
+                async with self._uploads.uploaded(steps, _attrs(batch, wire.Write)) as commits:
                     is_uploaded = True
                     await self.follow(commits, repeats)
                 return
@@ -297,10 +296,11 @@ class OperationQueue:
         self._is_replaying = True
         self.note_paths()
         self._session.force_reconnect()
-        replay = Replay(self, self._mount, self._paths, self._written, self._created, self._note_error)
+        written, created = _attrs(self._steps, wire.Write), _attrs(self._steps, wire.Create)
+        replay = Replay(self, self._mount, self._paths, written, created, self._note_error)
         try:
             for left in reversed(range(len(self._steps))):
-                step = self._steps[0]
+                step = self._steps[0].step
                 try:
                     if (error := self._skip_reason(step)) is not None:
                         raise error.again()
@@ -310,7 +310,7 @@ class OperationQueue:
                 if not left:  # callers wait only while there are steps
                     await replay.finish()
                     await self.report_lost()
-                self._remove_first()
+                self._remove_first(1)
         finally:
             self._broken.clear()
             self._loss, self._is_replaying = None, False
@@ -360,32 +360,20 @@ class OperationQueue:
         while len(self._lost) > _LAST_MAX:
             self._lost.popitem(last=False)
 
-    def _next_batch(self) -> list[wire.Step]:
+    def _next_batch(self) -> list[_Queued]:
         """Return the next batch."""
-        some: list[wire.Step] = []
+        some: list[_Queued] = []
         size = 0
-        for step in self._steps:
-            size += _size_of(step)
+        for one in self._steps:
+            size += one.size
             if len(some) == wire.STEPS_MAX or (some and size > _BATCH_BYTES_MAX):
                 break
-            some.append(step)
+            some.append(one)
         return some
 
-    def _remove_first(self) -> None:
-        done = self._steps.popleft()
-        self._bytes -= _size_of(done)
-        self._count_opens(done.ino, -done.opens)
-        self._created.pop(done.ino, None)
-        self._bases.pop(self._count_flushed, None)
-        for ino in (done.ino, done.replaced):
-            if ino in self._written and self._last.get(ino, 0) <= self._count_flushed:
-                del self._written[ino]
-
-    def _count_opens(self, ino: InodeId, more: int) -> None:
-        if more:
-            self._opened[ino] += more
-            if not self._opened[ino]:
-                del self._opened[ino]
+    def _remove_first(self, count: int) -> None:
+        for _ in range(count):
+            self._bytes -= self._steps.popleft().size
 
     async def follow(self, steps: list[wire.Step], repeats: list[str] | None = None) -> None:
         """Make the namenode apply all of these steps exactly once. If this raises, it has applied none.
@@ -447,7 +435,6 @@ def _destroyed(step: wire.Step) -> InodeId:
     return step.ino if isinstance(step.operation, wire.Unlink) else step.replaced
 
 
-def _size_of(step: wire.Step) -> int:
-    """Return the bytes that the step's file content takes in a frame."""
-    write = step.operation
-    return write.size + _PIECE_BYTES * len(write.pieces) if isinstance(write, wire.Write) else 0
+def _attrs(queued: Iterable[_Queued], kind: type) -> dict[InodeId, Attr]:
+    """Return the latest attributes of the inodes that steps of this kind create or write."""
+    return {one.step.ino: one.attr for one in queued if one.attr is not None and isinstance(one.step.operation, kind)}

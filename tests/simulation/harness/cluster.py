@@ -296,10 +296,10 @@ class Mount:
         steps = self.vfs._writeback._steps
         add = steps.add
 
-        def added(step: Step) -> None:
+        def added(step: Step, *details: Any) -> None:
             if not steps:
                 self._untold_since_s = self._world.loop.time()
-            add(step)
+            add(step, *details)
 
         def lost(step: Step, error: DfsError) -> None:
             self._world.fail(f"{self.name} is alive and discards {step}: {error!r}")

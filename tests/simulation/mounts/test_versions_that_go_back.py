@@ -152,7 +152,7 @@ async def own_file(scene: Scene) -> Program:
     program = Program(scene, mount, attr.ino, opened.handle)
     await write_and_close(program, b"f")
     await sleep(0.2)
-    assert mount.vfs._session.is_private(attr.ino)
+    assert mount.vfs._writeback.is_private(attr.ino)
     return program
 
 

@@ -72,7 +72,7 @@ class OneFile:
     async def until_settled(self, ino: InodeId) -> None:
         """No program is killed."""
 
-    def is_private(self, ino: InodeId) -> bool:
+    def takes_write(self, ino: InodeId, *, sync: bool) -> bool:
         return False
 
     def at_once(self, operation: Any) -> None:

@@ -182,7 +182,6 @@ def test_nothing_is_remembered_of_flushed_operations(monkeypatch: pytest.MonkeyP
             await make(one, directory, b"tmp", b"text")
             await one.rename(PROGRAM, directory, b"tmp", directory, b"file", 0)
         await one._writeback.until_flushed()
-        assert not one._writeback._steps._written
-        assert not one._writeback._steps._created
+        assert not one._writeback._steps._steps and not one._writeback._steps._bytes
 
     with_mounts(1, run, completes=True)
