@@ -14,6 +14,7 @@ from typing import Any, cast
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from dfslib.errors import NotEnoughDatanodes
 from dfslib.model import BlockId, InodeId
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.access.entries import Entries
@@ -76,6 +77,9 @@ class _Blocks:
 
     def has_ample_space(self, size: int) -> bool:
         return False
+
+    def must_wait(self, *_: object) -> bool:
+        raise NotEnoughDatanodes
 
     def schedule_all_reports(self) -> None: ...
     def recheck_holders(self, blocks: object) -> None: ...
