@@ -92,7 +92,6 @@ class WriteView(ReadView):
     def __init__(self, txn: Txn, user: User, *, by_number: bool) -> None:
         super().__init__(txn, user, by_number=by_number)
         self._txn = txn
-        self.snapshot_prefixes = txn.snapshot_prefixes
         self._parent: InodeId | None = None
         """The directory of the latest lookup, which is the parent of the next inode created."""
         self._made: set[InodeId] = set()
@@ -125,6 +124,9 @@ class WriteView(ReadView):
     @property
     def initial(self) -> ReadTxn:
         return self._txn.initial
+
+    def show_snapshots(self, view: ReadTxn, prefixes: frozenset[bytes]) -> None:
+        self._txn.show_snapshots(view, prefixes)
 
     def before(self, key: bytes) -> bytes | None:
         return self._txn.before(key)

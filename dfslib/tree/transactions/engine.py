@@ -65,9 +65,6 @@ class ReadTxn(Protocol):
 class Txn(ReadTxn, Protocol):
     """A read-write transaction: a snapshot that also sees its own writes."""
 
-    snapshot_prefixes: frozenset[bytes]
-    """Writing a key that starts with one of these two-byte prefixes raises ReadOnly."""
-
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key's value. Raises ValueError if the key is empty, too long or reserved for the engine."""
         ...
@@ -92,6 +89,13 @@ class Txn(ReadTxn, Protocol):
     @property
     def initial(self) -> ReadTxn:
         """The whole state in which the transaction began."""
+        ...
+
+    def show_snapshots(self, view: ReadTxn, prefixes: frozenset[bytes]) -> None:
+        """Read unwritten keys from `view`, which adds snapshots to `initial`, until this is called again.
+
+        Writing a key that starts with one of the two-byte `prefixes` then raises ReadOnly.
+        """
         ...
 
     def end_step(self) -> None:

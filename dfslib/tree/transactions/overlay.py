@@ -26,16 +26,16 @@ class Layer(dict[bytes, bytes | None]):
 
 
 class Overlay:
-    """A `ReadTxn` that shows `writes` on top of `initial`. Keys may be added to `writes` or changed, but not removed.
+    """A `ReadTxn` that shows `writes` on top of another. Keys may be added to `writes` or changed, but not removed.
 
     It is for one thread at a time.
     """
 
-    def __init__(self, initial: ReadTxn, number: int, writes: Writes | None = None) -> None:
-        self.initial: Final = initial
+    def __init__(self, below: ReadTxn, number: int, writes: Writes | None = None) -> None:
+        self._below = below
         self.number = number
         self.writes: Final = Layer(writes or ())
-        self.writes.__missing__ = initial.get
+        self.writes.__missing__ = below.get
         self.get: Get = self.writes.__getitem__
         self._sorted: list[bytes] = []
         """The keys that were written before the last scan."""
@@ -49,7 +49,7 @@ class Overlay:
         else:
             for key in islice(reversed(writes), len(writes) - len(keys)):
                 insort(keys, key)
-        below = self.initial.scan(start, end)
+        below = self._below.scan(start, end)
         ours = keys[bisect_left(keys, start) : bisect_left(keys, end)]
         return _merged(below, zip(ours, list(map(writes.get, ours)), strict=True)) if ours else below
 

@@ -17,10 +17,14 @@ class WriteBuffer(Overlay):
 
     def __init__(self, initial: ReadTxn) -> None:
         super().__init__(initial, initial.number)
+        self.initial: Final = initial
         self.before = initial.get
-        self.snapshot_prefixes: frozenset[bytes] = frozenset()
+        self._read_only: frozenset[bytes] = frozenset()
         self.steps: Final[list[dict[bytes, bytes | None]]] = []
         """The writes of each operation. It is empty until `end_step` is called."""
+
+    def show_snapshots(self, view: ReadTxn, prefixes: frozenset[bytes]) -> None:
+        self._below, self.writes.__missing__, self._read_only = view, view.get, prefixes
 
     def end_step(self) -> None:
         if not self.steps:
@@ -33,7 +37,7 @@ class WriteBuffer(Overlay):
             raise ValueError(f"a key must have 1 to {KEY_MAX} bytes, not {len(key)}")
         if key in RESERVED_KEYS:
             raise ValueError(f"key {key!r} is reserved for the engine")
-        if key[:2] in self.snapshot_prefixes:
+        if key[:2] in self._read_only:
             raise ReadOnly("snapshots are read-only")
         self.writes[key] = value
         if self.steps:
@@ -44,7 +48,7 @@ class WriteBuffer(Overlay):
     def write_all(self, writes: Writes) -> None:
         are_short = max(map(len, writes), default=0) <= KEY_MAX
         are_valid = are_short and b"" not in writes and writes.keys().isdisjoint(RESERVED_KEYS)
-        if are_valid and not self.steps and not self.snapshot_prefixes:
+        if are_valid and not self.steps and not self._read_only:
             self.writes.update(writes)
         else:
             for key, value in writes.items():

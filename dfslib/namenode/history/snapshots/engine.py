@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from dfslib.namenode.history.snapshots.saving import save_old_values
-from dfslib.namenode.history.snapshots.view import SNAPSHOT_PREFIXES, SnapshotView, TreeTxn
+from dfslib.namenode.history.snapshots.view import SNAPSHOT_PREFIXES, SnapshotView
 from dfslib.tree.quotas import count_usage
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
 from dfslib.tree.transactions.history import History
@@ -21,9 +21,9 @@ def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False) -> T:
     It sees the entries named `.snapshots` only if it works `by_path`, where they can lead to the source of a copy. A
     mount may already have acknowledged the creation of an entry with that name.
     """
-    txn.snapshot_prefixes = SNAPSHOT_PREFIXES
-    result = fn(TreeTxn(txn, by_path))
-    txn.snapshot_prefixes = frozenset()
+    txn.show_snapshots(SnapshotView(txn.initial, by_path), SNAPSHOT_PREFIXES)
+    result = fn(txn)
+    txn.show_snapshots(txn.initial, frozenset())
     save_old_values(txn)
     count_usage(txn)
     return result

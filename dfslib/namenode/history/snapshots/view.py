@@ -16,7 +16,7 @@ from dfslib.namenode.history.snapshots.past import Past, PastFile
 from dfslib.namenode.history.snapshots.shown import Shown
 from dfslib.tree import keys, records
 from dfslib.tree.records import Dentry
-from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
 _KINDS: Final = frozenset(keys.INODES + keys.DENTRIES + keys.NAMES + keys.XATTRS + keys.CHUNKS + keys.PAGE_LISTS)
 """The first bytes of the keys in which an inode number follows."""
@@ -37,8 +37,6 @@ class SnapshotView:
     def __init__(self, txn: ReadTxn, has_entry: bool = True) -> None:
         """Without `has_entry`, no directory has the entry `.snapshots`, but what is below it can be read by number."""
         self.number: Final = txn.number
-        self.initial = txn
-        """The state from which snapshots are read. A transaction's changes reach the history only when it ends."""
         self._read = txn
         self._has_entry = has_entry
         self._aliases: _Aliases | None = None
@@ -61,18 +59,8 @@ class SnapshotView:
 
     def _snapshots(self) -> _Aliases:
         if self._aliases is None:
-            self._aliases = _Aliases(self.initial)
+            self._aliases = _Aliases(self._read)
         return self._aliases
-
-
-class TreeTxn(SnapshotView):
-    """A `Txn` that can read snapshots. Its writes go straight to the other transaction."""
-
-    def __init__(self, txn: Txn, has_entry: bool = True) -> None:
-        super().__init__(txn, has_entry)
-        self.put, self.delete, self.write_all, self.end_step = txn.put, txn.delete, txn.write_all, txn.end_step
-        self.writes, self.before, self.initial = txn.writes, txn.before, txn.initial
-        self.snapshot_prefixes = txn.snapshot_prefixes
 
 
 class _Aliases:
