@@ -95,8 +95,8 @@ def test_a_bit_of_a_key_or_a_value_changes(tmp_path: Path, has_checksums: bool, 
     with lmdb.open(str(tmp_path), readonly=True) as env:
         for place in places:
             for bit in (0, 1, 2, 7):
-                with flipped(tmp_path, place, bit), env.begin() as txn:
-                    found |= outcomes(LmdbTxn(txn)) | outcomes(CachedTxn(txn))
+                with flipped(tmp_path, place, bit), env.begin() as txn, closing(CachedTxn(txn)) as cached:
+                    found |= outcomes(LmdbTxn(txn)) | outcomes(cached)
     assert found == {"right", worst}
 
 
