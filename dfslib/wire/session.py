@@ -245,7 +245,8 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
     If the name is taken, an `exclusive` request fails with Exists and any other returns the existing file. Only regular
     files may be non-exclusive. With `open`, the file is also opened in `open_mode`, atomically. `umask` applies
     unless the directory has a default ACL. `is_salvage` marks an entry of lost+found for changes that the mount has
-    already acknowledged, which no quota refuses.
+    already acknowledged, which no quota refuses. `repeats` names earlier attempts in lost sessions: if one made the
+    inode that has the name, its result is returned. With `repeats`, a missing name fails with NotFound.
     """
 
     parent: Inode
@@ -261,6 +262,7 @@ class Create(msgspec.Struct, frozen=True, array_like=True, tag=5):
     open_mode: OpenMode = OpenMode.READ
     umask: int = 0
     is_salvage: bool = False
+    repeats: RequestNames = []
 
 
 class CreateUnnamed(msgspec.Struct, frozen=True, array_like=True, tag=50):

@@ -36,6 +36,7 @@ class Contexts:
         *directories: InodeId,
         fence: Fence | None = None,
         repeats: Sequence[str] = (),
+        about: InodeId | None = None,
         blocks: Sequence[BlockId] = (),
         is_acknowledged: bool = False,
     ) -> Context:
@@ -43,7 +44,7 @@ class Contexts:
 
         The transaction checks that the session is alive and still holds its locks and `blocks`, so the change cannot be
         applied after another client has acquired them. `repeats` are the ids under which earlier sessions sent the
-        request.
+        request. Their results count only if they concern the inode of the `fence`, or else `about`.
         """
 
         def holding(_: ReadTxn) -> AbstractContextManager[None]:
@@ -58,7 +59,7 @@ class Contexts:
             by=session,
             session=session.id,
             learned=session.learned,
-            identity=session.request(seq, repeats, fence.ino if fence else None),
+            identity=session.request(seq, repeats, fence.ino if fence else about),
             directories=directories,
             holding=holding,
             address=session.address,

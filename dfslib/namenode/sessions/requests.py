@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
@@ -303,9 +303,11 @@ class Requests:
 
     async def _create(self, session: Session, seq: int, request: wire.Create) -> wire.Attributes:
         """Create an inode, and open it if requested. Raises Exists, IsADirectory and other namespace errors."""
+        about = self._lookup(session, wire.Lookup(request.parent, request.name)).attr.ino if request.repeats else None
         answer = await self._attributes(
-            session, seq, operation_of(request), request.parent, is_acknowledged=request.is_salvage
-        )
+            session, seq, operation_of(request), request.parent, is_acknowledged=request.is_salvage,
+            repeats=request.repeats, about=about,
+        )  # fmt: skip
         session.learn(request.parent, request.name, answer.attr.ino)
         if not request.open or answer.attr.type is not FileType.FILE:
             return answer
@@ -401,10 +403,14 @@ class Requests:
         *directories: InodeId,
         fence: Fence | None = None,
         is_acknowledged: bool = False,
+        repeats: Sequence[str] = (),
+        about: InodeId | None = None,
     ) -> wire.Attributes:
         for one in directories:  # the mount has a lease on a new entry as soon as it exists
             session.leases.grant_entries(one)
-        context = self._contexts.context(session, seq, *directories, fence=fence, is_acknowledged=is_acknowledged)
+        context = self._contexts.context(
+            session, seq, *directories, fence=fence, repeats=repeats, about=about, is_acknowledged=is_acknowledged
+        )
         done, _, after = await self._service.run(operation, context)
         assert done.attr is not None
         return wire.Attributes(done.attr, done.created, directories=after)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 
 import pytest
 import requests
@@ -64,6 +65,26 @@ def test_private_object_is_closed_however_it_was_written(site: Bucket) -> None:
     for query in ("", "?list-type=2", "?versions", "?delimiter=/"):
         listing = call(site.gateway.url, "GET", f"/{site.name}{query}").body
         assert (b">open<" in listing, b"secret" in listing) == (True, False), query
+
+
+def test_private_marker_is_hidden_and_the_keys_below_it_are_not(site: Bucket) -> None:
+    def shown(query: str = "") -> set[bytes]:
+        listing = call(site.gateway.url, "GET", f"/{site.name}{query}").body
+        return set(re.findall(rb"<(?:Key|Prefix)>([^<]+)", listing)) - {b"open"}
+
+    site.put("secret/", b"", ACL="private")
+    site.put("secret/", b"")
+    site.put("later/", b"")
+    site.put_object_acl(Key="later/", ACL="private")
+    site.put("full/", b"", ACL="private")
+    site.put("full/file", b"x")
+    assert (shown(), shown("?delimiter=/")) == ({b"full/file"}, {b"full/"})
+    assert [unsigned(site, key) for key in ("secret/", "later/", "full/", "full/file")] == [403, 403, 403, 200]
+    assert len(site.get_object_acl(Key="secret/")["Grants"]) == 1
+    site.put_object_acl(Key="later/", ACL="public-read")
+    site.delete_object(Key="full/")
+    site.put("full/", b"")
+    assert shown() == {b"full/", b"full/file", b"later/"}
 
 
 def test_private_object_becomes_public_only_on_request(site: Bucket) -> None:

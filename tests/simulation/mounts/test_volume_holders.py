@@ -284,6 +284,31 @@ async def test_an_idle_holder_keeps_its_volume(scene):
 
 @scenario(1, DFS_SESSION_GRACE="5")
 async def test_names_whose_answers_were_lost_with_the_session_are_created_once(scene):
+    await create_names_and_lose_the_answers(scene)
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_names_whose_answers_were_lost_in_a_shared_volume_are_created_once(scene):
+    assert (await scene.call("PUT", "/volumes/db?access=shared")).status == 201
+    await create_names_and_lose_the_answers(scene)
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_name_that_another_client_made_in_a_shared_volume_is_not_taken_for_a_lost_create(scene):
+    assert (await scene.call("PUT", "/volumes/db?access=shared")).status == 201
+    host = await holder(scene, completes=False)
+    with held(lambda operation: isinstance(operation, wire.Create), before=lambda: sleep(30)):
+        creating = host.start(host.vfs.create(caller(), host.root, b"lock", 0o644, os.O_CREAT | os.O_EXCL))
+        await sleep(1)
+        host.cut_off()
+        await sleep(60)
+    await scene.write("/volumes/db/lock", b"")
+    scene.world.network.mend()
+    with pytest.raises(SessionLost):  # the binding then repeats the call, which fails with EEXIST
+        await creating
+
+
+async def create_names_and_lose_the_answers(scene):
     host = await holder(scene, completes=False)
     await host.run(host.sync(await host.run(host.create(b"first", b"x"))))
     first = await host.run(host.vfs.lookup(caller(), host.root, b"first"))

@@ -47,8 +47,8 @@ def operation_of(call: object, who: Principal) -> Operation:
     match call:
         case wire.Delete(name):
             return Delete(place_of(name, existing_object), RemovalKind.EITHER, scope_depth=len(who.path))
-        case wire.Put(name, _, wire.Description() as description):
-            return changes.PutMarker(place_of(name, marker_or_new), description)
+        case wire.Put(name, _, wire.Description() as description, acl=acl):
+            return changes.PutMarker(place_of(name, marker_or_new), description, acl)
         case wire.SetTags(name, tags):
             return changes.SetTags(place_of(name, existing_object), tags)
         case wire.SetAcl(name, acl):

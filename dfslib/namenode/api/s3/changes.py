@@ -12,7 +12,7 @@ from dfslib.model import FileType, InodeId
 from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
 from dfslib.namenode.operations.by_path.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.namenode.operations.by_path.literal import get_bucket
-from dfslib.namenode.operations.by_path.object_access import apply_acl
+from dfslib.namenode.operations.by_path.object_access import apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
 from dfslib.namenode.operations.principal import require_removable
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
@@ -100,25 +100,26 @@ class PutMarker(PathOperation, frozen=True):
     action = "put"
 
     description: Description
+    acl: Acl | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         parent, name, attr = find_target(txn, self.place, now_ns)
         if attr is None:
             attr = create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
             mark_prefixes(txn, attr.ino, InodeId(attr.ino - 1))
+        if self.acl is not None:
+            attr = apply_directory_acl(txn, attr, self.acl, now_ns)
         return Done(set_xattr(txn, attr.ino, OBJECT, encode_description(attr, self.description), now_ns))
 
 
 class SetAcl(PathOperation, frozen=True):
-    """A directory keeps its mode, which also governs the objects below it."""
-
     action = "setattr"
 
     acl: Acl
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if (attr := self.place.attr(txn)).is_dir:
-            return Done(attr)
+            return Done(apply_directory_acl(txn, attr, self.acl, now_ns))
         bucket = get_bucket(txn, self.place.target.bucket)
         return Done(apply_acl(txn, bucket, self.place.entry(txn), self.acl, now_ns, is_written=False))
 

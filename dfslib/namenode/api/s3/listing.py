@@ -96,12 +96,13 @@ def _has_keys(txn: ReadTxn, top: InodeId) -> tuple[bool, int]:
             if (dentry := next(levels[-1], None)) is None:
                 levels.pop()
                 continue
-            if is_unsigned and not is_publishable(txn, records.named_attr(txn, dentry.ino)):
+            is_hidden = is_unsigned and not is_publishable(txn, attr := records.named_attr(txn, dentry.ino))
+            if is_hidden and not (attr.is_dir and may(ANYONE, attr, READ)):  # a private marker may have public keys
                 examined += 1
                 continue
             if dentry.type is not FileType.DIRECTORY or txn.get(keys.export(dentry.ino)) is not None:
                 break
-            if is_object(txn, records.named_attr(txn, dentry.ino)):
+            if not is_hidden and is_object(txn, records.named_attr(txn, dentry.ino)):
                 break
             levels.append(entry for _, entry in records.scan_dentries(txn, dentry.ino))
             examined += 1

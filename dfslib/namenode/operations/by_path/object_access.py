@@ -4,6 +4,7 @@ An unsigned request acts as `ANYONE`, so a public bucket shows only the files th
 
 Some clients send `private` with every write, and in S3 it takes away nothing that the bucket grants. So in a bucket
 that is open to all users but not public, such a write keeps the mode, and only marks the file as never to be public.
+So does every private key that ends in a slash, because its directory's mode also governs the objects below it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from dfslib.tree.buckets import Bucket, get_settings, owner_below
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.operation import unrestricted, user_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-from dfslib.tree.xattr import remove_xattr
+from dfslib.tree.xattr import remove_xattr, set_xattr
 from dfslib.wire.objects import Acl
 
 ANYONE: Final = User(ID_MAX + 1, ID_MAX + 1)
@@ -30,7 +31,7 @@ _PRIVATE: Final = b"user.dfs.private"
 
 def is_publishable(txn: ReadTxn, attr: Attr) -> bool:
     """Return whether unsigned requests may read an object if its bucket is public."""
-    return may(ANYONE, attr, READ) and (attr.is_dir or txn.get(keys.xattr(attr.ino, _PRIVATE)) is None)
+    return may(ANYONE, attr, READ) and txn.get(keys.xattr(attr.ino, _PRIVATE)) is None
 
 
 def acl_of_write(txn: ReadTxn, requested: Acl | None, content: Source) -> Acl | None:
@@ -66,6 +67,14 @@ def apply_acl(txn: Txn, bucket: Bucket, location: Location, acl: Acl, now_ns: in
         txn = unrestricted(txn) if is_written else txn
     is_same = change.mode == attr.mode and change.uid in (None, attr.uid)
     return attr if is_same else set_attrs(txn, attr.ino, change, now_ns)
+
+
+def apply_directory_acl(txn: Txn, attr: Attr, acl: Acl, now_ns: int) -> Attr:
+    """Hide the key of a directory from unsigned requests, or show it again. Raises AccessDenied."""
+    is_private = txn.get(keys.xattr(attr.ino, _PRIVATE)) is not None
+    if acl is Acl.PUBLIC_READ:
+        return remove_xattr(txn, attr.ino, _PRIVATE, now_ns) if is_private else attr
+    return attr if is_private else set_xattr(txn, attr.ino, _PRIVATE, b"", now_ns)
 
 
 def _is_open_to_users_only(txn: ReadTxn, bucket: Bucket) -> bool:

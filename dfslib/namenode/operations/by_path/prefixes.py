@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, NotPermitted
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.operations.by_path.descriptions import IMPLICIT, OBJECT, is_marker
+from dfslib.namenode.operations.by_path.object_access import apply_directory_acl
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import keys, records
@@ -24,6 +25,7 @@ from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import unrestricted, user_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.xattr import remove_xattr
+from dfslib.wire.objects import Acl
 
 _KEPT: Final = b""
 """The value of IMPLICIT for a directory that S3 has emptied, and must not remove."""
@@ -50,6 +52,7 @@ def delete_object(txn: Txn, location: Location, names: Sequence[bytes], kept: in
         remove_xattr(txn, attr.ino, OBJECT, now_ns)
     else:
         require(user_of(txn), parent, WRITE | SEARCH)
+    apply_directory_acl(unrestricted(txn), attr, Acl.PUBLIC_READ, now_ns)  # the ACL goes with the key
     if txn.get(keys.xattr(attr.ino, IMPLICIT)) is None:  # its own key was deleted, so it may go
         unrestricted(txn).put(keys.xattr(attr.ino, IMPLICIT), _usual_below(txn, parent))
     _prune(txn, attr.ino, list(names), kept, now_ns)
