@@ -119,9 +119,9 @@ async def verified(body: AsyncIterator[bytes], algorithm: str, digest: bytes) ->
 
 async def _received(request: web.Request, timeout_s: float) -> AsyncIterator[bytes]:
     accept_body(request)
-    received = 0
-    while piece := await next_piece(request, timeout_s):
+    received, length = 0, request.content_length
+    while received != length and (piece := await next_piece(request, timeout_s)):
         received += len(piece)
         yield piece
-    if request.content_length is not None and received != request.content_length:
-        raise IncompleteBody(f"the request body ended after {received} of {request.content_length} bytes")
+    if length is not None and received != length:
+        raise IncompleteBody(f"the request body ended after {received} of {length} bytes")
