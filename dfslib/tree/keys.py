@@ -113,6 +113,8 @@ _NUMBER = struct.Struct(">Q")
 MAX_ID: Final = (1 << 64) - 1
 OWNER_END: Final = _ID.size
 """The length of the prefix and first id of an `e`, `x` or `r` key, which is the part that `owner` reads."""
+CHUNK_END: Final = _ID2.size
+"""The length of a chunk's key, with which the keys of all its pages begin."""
 
 CLUSTER: Final = FORMAT
 TOTALS: Final = b"sktotals"

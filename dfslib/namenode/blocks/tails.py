@@ -38,7 +38,7 @@ class Tails:
             if by is not MOVING:
                 for key, value in writes.items():
                     if value and len(value) >= _PIECES_MIN * _EXTENT_BYTES and key.startswith(keys.CHUNKS):
-                        self._written.add(keys.chunk(InodeId(keys.owner(key)), keys.chunk_of(keys.page_start(key))))
+                        self._written.add(key[: keys.CHUNK_END])
 
     def take(self) -> list[bytes]:
         """Return the sorted keys of the chunks with many extents that were written since the last call."""
