@@ -31,7 +31,7 @@ PYTHON_VERSION = $(shell sed -n 's/^ARG BASE_IMAGE=python:\([0-9.]*\).*/\1/p' Do
 OTHER_PYTHON = $(CURDIR)/build/python-$(PYTHON_VERSION)
 
 # Every test belongs to exactly one of these targets (tests/suites.py). test-python and test-lowest repeat some.
-ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount test-python test-lowest test-dist test-swarm test-mesh
+ALL := test test-unit test-simulation test-seeds test-plants test-cluster test-upgrade test-faults test-database test-mount test-python test-lowest test-dist test-swarm test-agent test-mesh
 PYTEST := $(BIN)/python -m pytest
 SUITE = -m $(@:test-%=%) $(TESTS)
 
@@ -76,6 +76,9 @@ test-dist: $(DEV) dist ## build and test dist/dfs: needs root, Debian
 	$(PYTEST) $(SUITE)
 
 test-swarm: $(DEV) ## run the tests of the image and of stacks on a swarm: needs root, docker.io, docker-compose, docker-registry, debootstrap
+	$(PYTEST) $(SUITE)
+
+test-agent: $(DEV) ## test the stack with its volume agents on several Docker hosts: needs postgresql and what test-swarm needs
 	$(PYTEST) $(SUITE)
 
 test-mesh: $(DEV) ## test behind a real swarm routing mesh, in a virtual machine: needs qemu-system-x86 and what test-swarm needs

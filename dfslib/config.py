@@ -81,6 +81,19 @@ def _port(value: str) -> int:
     return int(value)
 
 
+def _published_ports(value: str) -> dict[str, int]:
+    pairs = [part.partition("=") for part in value.split(",")]
+    if not all(service.strip() and separator for service, separator, _ in pairs):
+        raise ValueError("must be a list such as name=8180,data=8181")
+    return {service.strip(): _port(port.strip()) for service, _, port in pairs}
+
+
+def _driver(value: str) -> str:
+    if not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,31}", value) or value == "local":
+        raise ValueError("must be at most 32 lower-case letters, digits, hyphens or underscores, and not `local`")
+    return value
+
+
 def _seconds(value: str) -> float:
     if not 0 < (seconds := parse_duration(value)) < 1e9:
         raise ValueError("must be more than 0 seconds and less than 31 years")
@@ -374,6 +387,10 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "PEM file with the CAs to trust for HTTPS; unset: the system's CAs",
     ),
     Setting(
+        "DFS_TLS_ANY_SERVER", _flag, "false", ("dfs.py",),
+        "`true`: mounts accept a certificate from `dfs ca issue` at any address, as servers do; needs `DFS_TLS_CA`",
+    ),
+    Setting(
         "DFS_TLS_MUTUAL", _one_of({"0": False, "1": True}), "0", _SERVERS,
         "`1`: server-to-server routes also require a client certificate from the cluster's CA (see `dfs ca`)",
     ),
@@ -532,6 +549,16 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     Setting(
         "DFS_S3_DOMAINS", _hosts, "localhost", ("gateway",),
         "domains whose subdomains name S3 buckets, such as `s3.example.org`; comma-separated",
+    ),
+    Setting("DFS_AGENT_DRIVER", _driver, "dfs", ("agent",), "name of the volume driver"),
+    Setting("DFS_AGENT_OPTIONS", _text, None, ("agent",), "mount options for all volumes, such as `cache=1G`"),
+    Setting(
+        "DFS_AGENT_PORTS", _published_ports, "name=8180,data=8181", ("agent",),
+        "the published ports of the stack's namenodes and datanodes, by the name of their service",
+    ),
+    Setting(
+        "DFS_AGENT_SCOPE", _one_of({"/volumes": (b"volumes",), "/": ()}), "/volumes", ("namenode",),
+        "what the tokens of volume agents may write: `/volumes`, or `/` for the whole tree",
     ),
     Setting(
         "DFS_URL", _urls, f"http://localhost:{DEFAULT_PORT}/", ("dfs.py",),

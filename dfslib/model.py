@@ -73,9 +73,10 @@ class ServerKind(enum.StrEnum):
     DATANODE = "datanode"
     EXPORTER = "exporter"
     GATEWAY = "gateway"
+    AGENT = "volume agent"
 
 
-ID_SUFFIXES: Final = {ServerKind.EXPORTER: "e0e0e0e0", ServerKind.GATEWAY: "9a7e9a7e"}
+ID_SUFFIXES: Final = {ServerKind.EXPORTER: "e0e0e0e0", ServerKind.GATEWAY: "9a7e9a7e", ServerKind.AGENT: "a6e7a6e7"}
 """The ends of node ids that are not a datanode's. A key is valid for one id, so a server cannot change its kind."""
 
 

@@ -19,6 +19,7 @@ _WITH_SERVERS = {
     "faults": "faults",
     "mount": "mount",
     "standalone": "dist",
+    "swarm/agent": "agent",
     "swarm/mesh_vm": "mesh",
     "swarm": "swarm",
 }

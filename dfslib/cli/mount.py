@@ -35,7 +35,7 @@ from dfslib.runtime.logs import configure_logging
 from dfslib.runtime.redaction import RedactingFormatter
 from dfslib.runtime.shown_token import ShownToken, token_of_file
 from dfslib.runtime.tls import ClientTls
-from dfslib.server_urls import DEFAULT_PORT, server_url
+from dfslib.server_urls import DEFAULT_PORT, check_url, full_url, server_url
 from dfslib.units import parse_duration, parse_size
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 _OWN_OPTIONS: Final = frozenset({
     "allow_other", "uid", "gid", "cache", "names", "timeout", "token_file", "tls_ca", "passthrough", "meta",
-    "nohandles", "nfs", "hard",
+    "nohandles", "nfs", "hard", "data_url",
 })  # fmt: skip
 _SYSLOG: Final = Path("/dev/log")
 _MIB: Final = 1 << 20
@@ -144,6 +144,8 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
             settings = settings._replace(timeout_s=_timeout_s(value))
         elif name == "token_file" and value:
             settings = settings._replace(token=partial(token_of_file, Path(value).absolute()))
+        elif name == "data_url":
+            settings = settings._replace(data_url=_data_url(value))
         elif name == "tls_ca" and value:
             settings = settings._replace(ca=Path(value).absolute())
         elif option and not is_ignored(option):
@@ -159,6 +161,14 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
     if settings.token is None:
         ShownToken()
     return settings._replace(kernel_options=tuple(kernel_options))
+
+
+def _data_url(value: str) -> str:
+    try:
+        check_url(url := full_url(value.strip()))
+    except ValueError as error:
+        raise ValueError(f"-o data_url={value}: {error}") from None
+    return url
 
 
 def _max_fuse_minor() -> int | None:

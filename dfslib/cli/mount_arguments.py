@@ -42,6 +42,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         "nohandles: do not open files by handle, as an NFS server does; "
         "timeout=SECONDS: how long a call waits for an unreachable cluster (default: 30); "
         "token_file=FILE: read the access token from FILE (default: DFS_TOKEN or DFS_TOKEN_FILE); "
+        "data_url=URL: reach all datanodes at this address, such as a routing mesh; "
         "tls_ca=FILE: use HTTPS and trust the CA certificate in FILE (default: DFS_TLS_CA)",
     )
     parser.add_argument(

@@ -48,6 +48,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         help=f"socket of the Docker engine that uses the plugin (default: DOCKER_HOST, or {_ENGINE_SOCKET})",
     )
     parser.add_argument("--mount-process", help=argparse.SUPPRESS)
+    parser.add_argument("--in-agent", action="store_true", help=argparse.SUPPRESS)  # stdin is the socket
     parser.add_argument("-o", dest="options", metavar="OPTION,...", action="append", default=[], help="mount options")
 
 
@@ -74,8 +75,15 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     command = [*command_of("dfs"), "--url", invocation.url, "volume-plugin", "--folder", str(folder.path), *options]
     command += ["--engine", str(engine_socket), "--mount-process"]
     cluster = Cluster(defaults.url, defaults.token, _definitions(args.definitions))
+    listener = None
+    if args.in_agent:
+        import socket
+
+        from dfslib.volumes.agent.layout import HOST_ROOT
+
+        cluster, listener = cluster._replace(host_root=HOST_ROOT), socket.socket(fileno=os.dup(0))
     try:
-        run_plugin(PluginSettings(cluster, args.socket, engine_socket, folder, command))
+        run_plugin(PluginSettings(cluster, args.socket, engine_socket, folder, command, listener))
     except DfsError as error:
         invocation.complain(str(error))
 

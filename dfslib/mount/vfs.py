@@ -14,6 +14,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from dfslib.errors import (
     AccessDenied,
     DfsError,
@@ -379,7 +381,8 @@ class VFS:
         self._revalidation.connected()
         self._tasks.spawn(self._writeback.connected(), "return all exclusive leases")
         self._reserve.renew(self._session.reserve)
-        self._datanodes.use(nodes)
+        shared_url = self._options.data_url
+        self._datanodes.use([replace(node, public_url=shared_url) for node in nodes] if shared_url else nodes)
         self._local.use(nodes)
 
     def quotas_changed(self) -> None:

@@ -34,7 +34,7 @@ LIMIT_S: Final = 30.0
 """The timeout of the whole lookup. A newly deployed namenode needs a few seconds to open its store."""
 _CREATE: Final = ("dfs", "token", "create", "--admin", "--quiet", "--timeout", "20", "--name")
 _NAMENODE_CLASSES: Final = ("name_node.NameNode", "dfslib.namenode.node.NameNode")
-_STACK_LABELS: Final = ("com.docker.stack.namespace", "com.docker.compose.project")
+STACK_LABELS: Final = ("com.docker.stack.namespace", "com.docker.compose.project")
 _PROBE_S: Final = 1.0
 
 _Address = IPv4Address | IPv6Address
@@ -141,7 +141,7 @@ def _containers(engine: APIClient) -> Iterator[_Container]:
         except NotFound:  # it has ended since
             continue
         labels = found["Config"].get("Labels") or {}
-        stack = next(((name, labels[name]) for name in _STACK_LABELS if name in labels), ("", found["Id"]))
+        stack = next(((name, labels[name]) for name in STACK_LABELS if name in labels), ("", found["Id"]))
         ports = found["NetworkSettings"].get("Ports") or {}
         service = labels.get("com.docker.swarm.service.name", "")
         yield _Container(found["Id"], stack, service, _variables(found["Config"]), ports)
@@ -167,7 +167,7 @@ def _host_ports(stack: Sequence[_Container]) -> Iterator[_Published]:
 def _mesh_ports(engine: APIClient, namenode: _Container) -> Iterator[_Published]:
     """Yield the mesh ports of all namenodes of the stack, including those that run on other hosts."""
     label, name = namenode.stack
-    if label != _STACK_LABELS[0] or not engine.info()["Swarm"].get("ControlAvailable"):
+    if label != STACK_LABELS[0] or not engine.info()["Swarm"].get("ControlAvailable"):
         return
     for service in engine.services(filters={"label": f"{label}={name}"}):  # type: ignore[no-untyped-call]
         inside = _namenode_port(_variables(service["Spec"]["TaskTemplate"].get("ContainerSpec", {})))

@@ -8,6 +8,7 @@ import ctypes
 import gc
 import logging
 import signal
+import socket
 import sys
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
@@ -306,18 +307,25 @@ async def _run_until(stop: asyncio.Event, work: Sequence[Callable[[], Coroutine[
                 await task
 
 
-async def serve_unix(app: web.Application, path: Path, stop_signals: Sequence[signal.Signals]) -> None:
-    """Serve an application on a Unix socket that only its owner can use, until a stop signal. Raises OSError."""
+async def serve_unix(app: web.Application, place: Path | socket.socket, stop_signals: Sequence[signal.Signals]) -> None:
+    """Serve an application on a Unix socket until a stop signal. Raises OSError.
+
+    `place` is a listening socket, or the path for a new one that only its owner can use.
+    """
     stop = asyncio.Event()
     for number in stop_signals:
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
     runner = web.AppRunner(app, access_log=None)
     await runner.setup()
     try:
-        path.unlink(missing_ok=True)  # left by a killed process
-        await web.UnixSite(runner, str(path)).start()
-        path.chmod(0o600)
+        if isinstance(place, Path):
+            place.unlink(missing_ok=True)  # left by a killed process
+            await web.UnixSite(runner, str(place)).start()
+            place.chmod(0o600)
+        else:
+            await web.SockSite(runner, place).start()
         await stop.wait()
     finally:
         await runner.cleanup()
-        path.unlink(missing_ok=True)
+        if isinstance(place, Path):
+            place.unlink(missing_ok=True)

@@ -34,7 +34,7 @@ class TlsFiles(NamedTuple):
     - `key`: None if it is in the certificate's file.
     - `ca`: None for the system's CAs.
     - `mutual`: other servers of the cluster must present a certificate from `ca`.
-    - `knows_servers`: this is a server, which accepts other servers by `SERVER_NAME` as well as by host name.
+    - `knows_servers`: accept servers by `SERVER_NAME` as well as by host name.
     """
 
     certificate: Path | None = None
@@ -96,11 +96,14 @@ class ClientTls:
     def of_environment(cls, env: Mapping[str, str] = os.environ, *, is_of_server: bool = False) -> ClientTls:
         """Create the client TLS context from environment variables. Raises ValueError if they are invalid.
 
-        DFS_TLS_CA gives the trusted CAs. With `is_of_server`, DFS_TLS_CERT and DFS_TLS_KEY give the client certificate.
+        DFS_TLS_CA and DFS_TLS_ANY_SERVER say which servers to trust. With `is_of_server`, DFS_TLS_CERT and DFS_TLS_KEY
+        give the client certificate.
         """
         try:
-            found = load(env, "DFS_TLS_CA", *(("DFS_TLS_CERT", "DFS_TLS_KEY") if is_of_server else ()))
-            return cls(TlsFiles(found.get("DFS_TLS_CERT"), found.get("DFS_TLS_KEY"), found["DFS_TLS_CA"]))
+            own = ("DFS_TLS_CERT", "DFS_TLS_KEY") if is_of_server else ()
+            found = load(env, "DFS_TLS_CA", "DFS_TLS_ANY_SERVER", *own)
+            files = TlsFiles(found.get("DFS_TLS_CERT"), found.get("DFS_TLS_KEY"), found["DFS_TLS_CA"])
+            return cls(files._replace(knows_servers=found["DFS_TLS_ANY_SERVER"] and files.ca is not None))
         except ConfigError as error:
             raise ValueError(str(error)) from None
 

@@ -24,6 +24,7 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
     Times are seconds since the epoch; if `expires_s` is None, it never expires.
 
     An S3 key has an `s3_secret`, to verify signatures with. Its digest is empty, so no bearer token matches it.
+    `agent` is the node id of the volume agent that the token was issued to.
     """
 
     id: str
@@ -35,6 +36,7 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
     name: str = ""
     user: User | None = None
     s3_secret: str = ""
+    agent: str = ""
 
     def __repr__(self) -> str:
         return f"<token {self.id}>"  # keeps the secret out of logs and tracebacks
@@ -73,3 +75,9 @@ def put_token(txn: Txn, token: TokenRecord) -> None:
 
 def delete_token(txn: Txn, token_id: str) -> None:
     txn.delete(keys.token(token_id))
+
+
+def delete_tokens_of(txn: Txn, agent: str) -> None:
+    """Delete the tokens that were issued to a volume agent."""
+    for token in [token for token in scan_tokens(txn) if token.agent == agent]:
+        delete_token(txn, token.id)

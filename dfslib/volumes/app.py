@@ -10,13 +10,14 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from aiohttp import web
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, Unavailable
 from dfslib.runtime.clocks import format_utc
 from dfslib.runtime.logs import event
 from dfslib.volumes.catalog import Catalog
 from dfslib.volumes.driver import Driver
 from dfslib.volumes.known import Known
 from dfslib.volumes.processes import Process, peer_of
+from dfslib.volumes.stranded import UNAVAILABLE, Stranded
 from dfslib.wire.undecodable import UNDECODABLE
 from dfslib.wire.volumes import check_volume_name
 
@@ -43,7 +44,7 @@ class _Request(NamedTuple):
 Answer = dict[str, Any]
 
 
-def make_app(driver: Driver, catalog: Catalog) -> web.Application:
+def make_app(driver: Driver, catalog: Catalog, stranded: Stranded) -> web.Application:
     async def create(request: _Request) -> Answer:
         await catalog.create(request.name, request.opts)
         return {}
@@ -53,7 +54,11 @@ def make_app(driver: Driver, catalog: Catalog) -> web.Application:
         return {}
 
     async def mount(request: _Request) -> Answer:
-        return {"Mountpoint": await driver.mount(request.name, request.id, request.caller)}
+        try:
+            return {"Mountpoint": await driver.mount(request.name, request.id, request.caller)}
+        except Unavailable as error:
+            stranded.suspect()
+            raise Unavailable(f"{UNAVAILABLE}: {error}") from error
 
     async def unmount(request: _Request) -> Answer:
         await driver.unmount(request.name, request.id)

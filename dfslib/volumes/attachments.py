@@ -68,6 +68,9 @@ class _Attachment:
         self.holds.append(hold)
         self._attached += 1
         self.is_overdue = False
+        self.cancel_flush()
+
+    def cancel_flush(self) -> None:
         if self.flushing is not None:
             self.flushing.cancel()
             self.flushing = None
@@ -114,6 +117,7 @@ class Attachments:
         """Oldest first. A volume has at most one that is open."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._tasks = Tasks()
+        self._is_ending = False
 
     @property
     def is_idle(self) -> bool:
@@ -121,6 +125,13 @@ class Attachments:
 
     async def close(self) -> None:
         await self._tasks.close()
+
+    def end_soon(self) -> None:
+        """From now on, end an unused mount as soon as it has nothing to flush, even if it cannot release its volume."""
+        if not self._is_ending:
+            self._is_ending = True
+            for attachment in self._all:
+                attachment.cancel_flush()
 
     async def attach(self, request: Attach) -> Reply:
         """Raises the errors of mounting, such as VolumeHeld, and Unavailable after the request's deadline."""
@@ -198,7 +209,8 @@ class Attachments:
                 elif not attachment.is_open or (attachment.flushing is not None and attachment.flushing.done()):
                     break
                 elif attachment.flushing is None:
-                    attachment.flushing = self._tasks.spawn(_flush(attachment, mount), f"flush {attachment.name}")
+                    flushing = _flush(attachment, mount, needs_session=not self._is_ending)
+                    attachment.flushing = self._tasks.spawn(flushing, f"flush {attachment.name}")
                 await attachment.pause()
             attachment.is_open = False
             try:
@@ -242,10 +254,10 @@ async def _close_on_disconnect(attachment: _Attachment, mount: Mount) -> None:
     attachment.changed.set()
 
 
-async def _flush(attachment: _Attachment, mount: Mount) -> None:
+async def _flush(attachment: _Attachment, mount: Mount, *, needs_session: bool) -> None:
     """Flush an unused mount, however long that takes. It stays open, so a container that restarts need not wait."""
     try:
-        await mount.flush()
+        await mount.flush(needs_session=needs_session)
     except DfsError as error:
         log.error(event("some changes to a volume are lost", volume=attachment.name, reason=error))  # noqa: TRY400
     attachment.changed.set()

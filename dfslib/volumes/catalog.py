@@ -41,9 +41,14 @@ class Catalog:
         self._cluster = cluster
         self._known = known
         self._migrate = migrate
+        self._has_answered = False
         self._failure: DfsError | None = None
         """Why the last lookup failed."""
         self._import_failure = ""
+
+    def is_cluster_up(self) -> bool:
+        """Return whether the last lookup has succeeded."""
+        return self._has_answered and self._failure is None
 
     async def find(self, name: str) -> Known:
         """Return a volume, quickly. Raises NotFound, or InvalidArgument for an invalid name."""
@@ -63,11 +68,15 @@ class Catalog:
             await self.refresh(_CONFIRM_S)
         return self._known.all()
 
-    async def definition(self, name: str) -> VolumeInfo:
-        """Return the cluster's record of a volume. Raises NotFound, Unavailable or the cluster's refusal."""
+    async def definition(self, name: str, timeout_s: float) -> VolumeInfo:
+        """Return the cluster's record of a volume, with the path by which this process reads its token file.
+
+        Raises NotFound, Unavailable or the cluster's refusal.
+        """
         check_volume_name(name)
-        if (volume := await self._look_up(name, WAIT_S)) is not None:
-            return volume
+        if (volume := await self._look_up(name, timeout_s)) is not None:
+            path = volume.token_file and str(self._cluster.locate(volume.token_file))
+            return msgspec.structs.replace(volume, token_file=path)
         if self._known.get(name) is None:
             raise NotFound(f"there is no volume {name}")
         raise NotFound(
@@ -184,4 +193,4 @@ class Catalog:
                 log.warning(event("cannot look up volumes: only known names exist for Docker", reason=error))
             self._failure = error
             raise
-        self._failure = None
+        self._failure, self._has_answered = None, True

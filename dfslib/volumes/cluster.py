@@ -18,16 +18,24 @@ WAIT_S: Final = 15.0
 
 
 class Cluster(NamedTuple):
-    """`token` is the plugin's own, and `definitions` the directory in DFS whose volumes it serves."""
+    """`token` is the plugin's own, and `definitions` the directory in DFS whose volumes it serves.
+
+    `host_root` is where the plugin finds the host's files, among them the token files of volumes.
+    """
 
     url: str
     token: TokenSource | None
     definitions: str
+    host_root: Path = Path("/")
+
+    def locate(self, token_file: str) -> Path:
+        """Return the path by which the plugin and its mount processes read a volume's token file."""
+        return self.host_root / token_file.lstrip("/")
 
     @contextlib.asynccontextmanager
     async def client(self, timeout_s: float = WAIT_S, token_file: str | None = None) -> AsyncIterator[AsyncNameNode]:
         """Yield a new client, which reads the token again. Raises Unavailable if the block takes over `timeout_s`."""
-        token = partial(token_of_file, Path(token_file)) if token_file else self.token
+        token = partial(token_of_file, self.locate(token_file)) if token_file else self.token
         try:
             async with asyncio.timeout(timeout_s), AsyncNameNode(self.url, 2 * timeout_s, token) as namenode:
                 yield namenode

@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from dfslib.client.results import VolumeInfo
 from dfslib.errors import DfsError, TokenRefused, Unavailable, VolumeHeld
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
@@ -51,8 +52,8 @@ class Driver:
     async def mount(self, name: str, user: str, caller: Process | None) -> str:
         """Mount a volume for `user` and return its path. Raises VolumeHeld, Unavailable or the namenode's refusal."""
         started_s = self._clock.monotonic_s()
-        volume = await self._catalog.definition(name)
         engine = caller if caller is not None and caller.name == ENGINE_NAME else None
+        volume = await self._definition(name, engine)
         hold = Hold(user, engine, find_process(os.getpid()))
         reached_s = self._clock.monotonic_s()
         while True:
@@ -69,6 +70,15 @@ class Driver:
                 if is_late or self._is_stopping or isinstance(error, TokenRefused):
                     raise
             await asyncio.sleep(_RETRY_S)
+
+    async def _definition(self, name: str, engine: Process | None) -> VolumeInfo:
+        """Look up a volume. A starting engine does not wait out an outage, since it may have to run the namenode."""
+        try:
+            return await self._catalog.definition(name, _ANSWER_S)
+        except Unavailable:
+            if engine is not None and await ping(self._engine_socket) is Ping.SILENT:
+                raise
+        return await self._catalog.definition(name, WAIT_S - _ANSWER_S)
 
     async def _may_wait(self, hold: Hold, waited_s: float) -> bool:
         """Return whether to go on waiting for a volume that another host holds.

@@ -9,11 +9,14 @@ from __future__ import annotations
 import asyncio
 import enum
 import json
+from collections.abc import Callable
+from http import HTTPStatus
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 from urllib.parse import urlencode
 
 import aiohttp
+import msgspec
 
 from dfslib.errors import Unavailable
 from dfslib.runtime.clocks import Clock
@@ -26,6 +29,8 @@ _PING_S: Final = 2.0
 _LIST_S: Final = 30.0
 _PING_VALID_S: Final = 5.0
 """How long an unanswered ping counts. Pings follow each other more closely while another host waits."""
+
+T = TypeVar("T")
 
 
 class Ping(enum.Enum):
@@ -61,6 +66,17 @@ async def call_engine(socket: Path, method: str, route: str, timeout_s: float) -
         raise Unavailable(f"the Docker engine at {socket} does not answer") from error
 
 
+async def get_json(socket: Path, route: str, kind: type[T], timeout_s: float = _LIST_S) -> T | None:
+    """Return a running engine's answer, or None if there is no such object. Raises Unavailable."""
+    status, body = await call_engine(socket, "GET", route, timeout_s)
+    if status == HTTPStatus.NOT_FOUND:
+        return None
+    try:
+        return msgspec.json.decode(body, type=kind)
+    except msgspec.DecodeError as error:
+        raise Unavailable(f"unexpected answer from the Docker engine (status {status}): {error}") from None
+
+
 async def _request(socket: Path, method: str, route: str, timeout_s: float) -> tuple[int, bytes]:
     async with (
         asyncio.timeout(timeout_s),
@@ -74,10 +90,12 @@ class Introduction:
     """Makes each new engine list its volumes, which is when Docker searches for plugins.
 
     Until then Swarm believes that the host lacks the driver, and starts no task with a DFS volume there.
+    `on_introduced` is called when a new engine has answered, and so has tried to start its containers.
     """
 
-    def __init__(self, socket: Path) -> None:
+    def __init__(self, socket: Path, on_introduced: Callable[[], None] = lambda: None) -> None:
         self._socket = socket
+        self._on_introduced = on_introduced
         self._introduced: list[Process] = []
 
     async def run_once(self) -> None:
@@ -86,6 +104,7 @@ class Introduction:
         engines = await asyncio.to_thread(_find_engines)
         if engines and (await _get(self._socket, "/volumes", _LIST_S))[0] is Ping.ANSWERED:
             self._introduced = engines
+            self._on_introduced()
 
 
 def _find_engines() -> list[Process]:

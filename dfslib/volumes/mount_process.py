@@ -1,7 +1,8 @@
 """A mount process: serves the mounts of volumes, and the plugin's requests for them (control.py).
 
-Its standard input is its listening socket. It exits when it has no mount left and its plugin has ended. SIGTERM only
-stops it from making new mounts, because ending a mount in use would be a power cut for its containers.
+Its standard input is its listening socket. It exits when it has no mount left and its plugin has ended. After SIGTERM
+it makes no new mounts, and waits out an outage only to flush. It never ends a mount in use, which would be a power cut
+for its containers.
 """
 
 from __future__ import annotations
@@ -47,9 +48,14 @@ def run_mount_process(folder: Folder, process: str, defaults: MountSettings, eng
 
 async def _run(listener: socket.socket, folder: Folder, process: str, defaults: MountSettings, engine: Engine) -> None:
     plugin = peer_of(listener)  # the process that called listen(2)
-    draining = asyncio.Event()
+    draining, terminated = asyncio.Event(), asyncio.Event()
+
+    def terminate() -> None:
+        draining.set()
+        terminated.set()
+
     for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, draining.set)
+        asyncio.get_running_loop().add_signal_handler(number, terminate)
     async with Mounts(cache_bytes=defaults.cache_bytes) as mounts:
         attachments = Attachments(folder, process, partial(_start, mounts, defaults, folder), engine, CLOCK)
         server = await asyncio.start_unix_server(partial(_answer, attachments, draining), sock=listener)
@@ -62,6 +68,8 @@ async def _run(listener: socket.socket, folder: Folder, process: str, defaults: 
                     await asyncio.to_thread(folder.touch_socket, process)
                 if plugin is None or not plugin.is_running():
                     draining.set()
+                if terminated.is_set():
+                    attachments.end_soon()
         finally:
             server.close()
             await attachments.close()

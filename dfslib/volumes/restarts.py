@@ -23,7 +23,7 @@ from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.volumes.containers import containers_using
-from dfslib.volumes.engine import call_engine
+from dfslib.volumes.engine import call_engine, get_json
 from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volumes")
@@ -148,14 +148,7 @@ class Restarts:
             raise Unavailable(body.decode(errors="replace").strip())
 
     async def _get(self, route: str, kind: type[T]) -> T | None:
-        """Return the engine's answer, or None if there is no such object. Raises Unavailable."""
-        status, body = await call_engine(self._socket, "GET", route, _ANSWER_S)
-        if status == HTTPStatus.NOT_FOUND:
-            return None
-        try:
-            return msgspec.json.decode(body, type=kind)
-        except UNDECODABLE as error:
-            raise Unavailable(f"unexpected answer from the Docker engine (status {status}): {error}") from None
+        return await get_json(self._socket, route, kind, _ANSWER_S)
 
 
 def _ns(moment: datetime) -> int:

@@ -26,6 +26,7 @@ from dfslib.volumes.known import KnownVolumes
 from dfslib.volumes.launcher import Launcher
 from dfslib.volumes.migration import Migration
 from dfslib.volumes.restarts import Restarts
+from dfslib.volumes.stranded import Stranded
 
 log = logging.getLogger("dfs.volumes")
 
@@ -33,13 +34,17 @@ _CHECK_EVERY_S: Final = 2.0
 
 
 class PluginSettings(NamedTuple):
-    """`socket` is the plugin's and `engine_socket` Docker's. `command`, followed by an id, runs a mount process."""
+    """`socket` is the plugin's and `engine_socket` Docker's. `command`, followed by an id, runs a mount process.
+
+    `listener` is the plugin's socket, if another process has created it.
+    """
 
     cluster: Cluster
     socket: Path
     engine_socket: Path
     folder: Folder
     command: Sequence[str]
+    listener: socket.socket | None
 
 
 def run_plugin(settings: PluginSettings) -> None:
@@ -59,14 +64,18 @@ async def _serve(settings: PluginSettings) -> None:
     driver = Driver(folder, catalog, launcher, settings.engine_socket, SYSTEM.clock)
     jobs.add("refresh the known volumes", catalog.refresh, REFRESH_EVERY_S)
     jobs.add("clean up after dead mount processes", launcher.clean_up, _CHECK_EVERY_S)
-    jobs.add("introduce the plugin to Docker", Introduction(settings.engine_socket).run_once, _CHECK_EVERY_S)
+    stranded = Stranded(settings.engine_socket, settings.socket.stem, catalog.is_cluster_up)
+    introduction = Introduction(settings.engine_socket, stranded.suspect)
+    jobs.add("introduce the plugin to Docker", introduction.run_once, _CHECK_EVERY_S)
+    jobs.add("start the containers that lacked DFS", stranded.run_once, _CHECK_EVERY_S)
     jobs.start(tasks)
     tasks.spawn(catalog.refresh(), "list the volumes")
     heartbeat = Heartbeat(cluster, socket.gethostname())
     tasks.spawn(heartbeat.run(), "heartbeat")
     log.info(event("volume plugin started", socket=settings.socket, namenode=cluster.url, volumes=len(known.all())))
     try:
-        await serve_unix(make_app(driver, catalog), settings.socket, (signal.SIGTERM, signal.SIGINT))
+        app = make_app(driver, catalog, stranded)
+        await serve_unix(app, settings.listener or settings.socket, (signal.SIGTERM, signal.SIGINT))
     finally:
         await tasks.close()
     await asyncio.gather(heartbeat.leave(), driver.settle())  # when the host shuts down, its network goes next

@@ -653,6 +653,7 @@ INTERNAL_ENDPOINTS: Final = (
     Endpoint(Who.NODE, "POST", routes.CLUSTER_EXPORT, "Send an exporter's heartbeat with its exports"),
     Endpoint(Who.NODE, "GET", routes.CLUSTER_EXPORT_READER, "Check that the token of an export's reader still works"),
     Endpoint(Who.NODE, "POST", routes.CLUSTER_GATEWAY, "Get the token that opens a gateway's session"),
+    Endpoint(Who.NODE, "POST", routes.CLUSTER_AGENT, "Get the token with which a volume agent mounts volumes"),
     Endpoint(Who.NODE, "GET", routes.CLUSTER_EXPORT_LINE, "Open a relay connection from an unreachable exporter"),
     Endpoint(Who.PASS, "GET", _EXPORT, "Relay an export's WebSocket to its exporter"),
     Endpoint(Who.PASS, "GET", f"{_EXPORT}/{{path}}", "Relay a file download to an exporter"),

@@ -45,6 +45,8 @@ COMPOSED_IN = {
     "export/node.py": {"SYSTEM"},
     "gateway/node.py": {"SYSTEM"},
     "mount/process/mounts.py": {"SYSTEM"},
+    "volumes/agent/node.py": {"SYSTEM"},
+    "volumes/agent/supervisor.py": {"CLOCK", "DISK"},
     "volumes/serving.py": {"SYSTEM"},
     "volumes/mount_process.py": {"CLOCK"},
     "namenode/store/check_process.py": {"DISK", "EXECUTOR"},

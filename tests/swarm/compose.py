@@ -11,7 +11,8 @@ from tests.swarm import engine
 from tests.swarm.access import alive_datanodes, log_in
 
 OVERLAYS = {
-    name: ROOT / "deploy" / f"{name}.yml" for name in ("host-ports", "namenodes", "redis", "replicas", "secret", "tls")
+    name: ROOT / "deploy" / f"{name}.yml"
+    for name in ("host-ports", "namenodes", "redis", "replicas", "secret", "tls", "volumes")
 }
 
 

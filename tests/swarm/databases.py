@@ -29,7 +29,7 @@ class Database:
             pytest.skip("not installed: postgresql")
         self.name = name
         self._site = site
-        self._folder = site.cluster.folder / f"records-of-{name}"
+        self._folder = site.folder / f"records-of-{name}"
         self._folder.mkdir()
         self._folder.chmod(0o777)
         shutil.copy(Path(__file__).with_name("committer.py"), self._folder)

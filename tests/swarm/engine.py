@@ -84,12 +84,12 @@ def answers() -> bool:
 
 
 @contextlib.contextmanager
-def running_engine(folder: Path) -> Iterator[None]:
+def running_engine(folder: Path, *options: str) -> Iterator[None]:
     """An engine that answers until the context ends. It fails to start if the machine's own engine is running."""
     _own["DOCKER_HOST"] = f"unix:///run/dfs-test-docker-{os.getpid()}.sock"  # `folder` may be too long for a socket
     log = folder / "dockerd.log"
     with log.open("wb") as output:
-        process = subprocess.Popen(["dockerd", "--host", _own["DOCKER_HOST"]], stdout=output, stderr=output)
+        process = subprocess.Popen(["dockerd", "--host", _own["DOCKER_HOST"], *options], stdout=output, stderr=output)
     try:
 
         def started() -> bool:

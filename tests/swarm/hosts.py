@@ -41,13 +41,14 @@ mount -t tmpfs none /etc/docker
 umount --recursive --lazy /sys
 mount -t sysfs none /sys
 mount -t cgroup2 none /sys/fs/cgroup
+{script}
 mount --make-rshared /
 echo booted
 sleep infinity &
 wait
 """
 """A host's first process, which also reaps orphans. The host has cgroup v2 even if the machine uses v1."""
-_NOISE = re.compile(r".*(level=info|kernel parameter|Unable to find|vlan|devmapper|localhost/v2|EventChan).*\n")
+NOISE = re.compile(r".*(level=info|kernel parameter|Unable to find|vlan|devmapper|localhost/v2|EventChan).*\n")
 """Lines of dockerd's log that every run has."""
 
 
@@ -87,6 +88,8 @@ def _image() -> bytes:
 class Host:
     """One host. `Network` takes it for a server, and sets `env` and `command_prefix`."""
 
+    engine_options: Sequence[str] = ("--bridge", "none", "--iptables=false", "--storage-driver", "vfs")
+
     def __init__(self, name: str, folder: Path) -> None:
         self.name = name
         self.folder = folder / name
@@ -102,23 +105,32 @@ class Host:
 
     def boot(self, url: str) -> None:
         """Start the first process, the plugin and the engine."""
+        self._start_init()
+        options = ["--folder", self.folder / "volumes", "-o", f"token_file={self.token_file}"]
+        self._start("plugin", sys.executable, ROOT / "dfs.py", "--url", url, "volume-plugin", *options)
+        wait_until(Path(f"/proc/{self._init}/root/run/docker/plugins/dfs.sock").exists, "the plugin listens")
+        self.start_engine()
+        self._import_image()
+
+    def _start_init(self, script: str = "") -> None:
+        """Create the namespaces, and run `script` in them."""
         namespaces = ["unshare", "--mount", "--uts", "--cgroup", "--pid", "--kill-child", "--mount-proc"]
-        first = self._spawn("boot", self._cgroup, *self.command_prefix, *namespaces, "sh", "-c", _BOOT, self.name)
+        command = [*self.command_prefix, *namespaces, "sh", "-c", _BOOT.format(script=script), self.name]
+        (self.folder / "boot.log").unlink(missing_ok=True)
+        first = self._spawn("boot", self._cgroup, *command)
         wait_until(lambda: self.log("boot"), f"{self.name} boots")
         assert self.log("boot") == "booted\n"
         self._init = _child_of(first)
         (self._cgroup / "system").mkdir()  # a cgroup with processes cannot pass controllers on to containers
         for pid in (self._cgroup / "cgroup.procs").read_text().split():
             (self._cgroup / "system/cgroup.procs").write_text(pid)
-        options = ["--folder", self.folder / "volumes", "-o", f"token_file={self.token_file}"]
-        self._start("plugin", sys.executable, ROOT / "dfs.py", "--url", url, "volume-plugin", *options)
-        wait_until(Path(f"/proc/{self._init}/root/run/docker/plugins/dfs.sock").exists, "the plugin listens")
-        self.start_engine()
-        subprocess.run(self._command("import", "-", IMAGE), input=_image(), capture_output=True, check=True)
+
+    def _import_image(self) -> None:
+        subprocess.run(self.command("import", "-", IMAGE), input=_image(), capture_output=True, check=True)
 
     def start_engine(self) -> None:
-        options = ["--bridge", "none", "--iptables=false", "--storage-driver", "vfs", "--host", self._socket]
-        self.engine = self._start("dockerd", "dockerd", *options, "--data-root", self.folder / "docker")
+        options = [*self.engine_options, "--host", self._socket, "--data-root", self.folder / "docker"]
+        self.engine = self._start("dockerd", "dockerd", *options)
 
         def answers() -> bool:
             assert self.engine.poll() is None, self.log("dockerd")
@@ -146,7 +158,8 @@ class Host:
             process.wait(DEADLINE_S)
 
     def remove(self) -> None:
-        self.kill()
+        if self._cgroup.exists():
+            self.kill()
         for folder, _, _ in os.walk(self._cgroup, topdown=False):
             Path(folder).rmdir()
 
@@ -166,7 +179,7 @@ class Host:
 
     def attempt(self, *words: str | Path) -> subprocess.CompletedProcess[str]:
         """Run `docker WORDS`, which may fail."""
-        return subprocess.run(self._command(*words), capture_output=True, text=True, timeout=2 * DEADLINE_S)
+        return subprocess.run(self.command(*words), capture_output=True, text=True, timeout=2 * DEADLINE_S)
 
     def docker(self, *words: str | Path) -> str:
         done = self.attempt(*words)
@@ -195,7 +208,7 @@ class Host:
                 found += map(int, path.read_text().split())
         return found
 
-    def _command(self, *words: str | Path) -> list[str | Path]:
+    def command(self, *words: str | Path) -> list[str | Path]:
         return ["docker", "--host", self._socket, *words]
 
     def _start(self, name: str, *words: str | Path) -> subprocess.Popen:
@@ -216,6 +229,7 @@ class Site:
 
     def __init__(self, cluster: Cluster, network: Network, hosts: list[Host], admin: HttpNameNode) -> None:
         self.cluster = cluster
+        self.folder = cluster.folder
         self.network = network
         self.hosts = hosts
         self.admin = admin
@@ -238,7 +252,7 @@ class Site:
 
     def logs(self) -> str:
         tails = [
-            "\n".join([f"--- {host.name}: {name}", *_NOISE.sub("", host.log(name)).splitlines()[-25:]])
+            "\n".join([f"--- {host.name}: {name}", *NOISE.sub("", host.log(name)).splitlines()[-25:]])
             for host in self.hosts
             for name in ("dockerd", "plugin", "volumes/mount")
         ]

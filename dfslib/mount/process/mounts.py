@@ -59,7 +59,7 @@ class MountSettings(NamedTuple):
     - `handles`: support file handles. A subdirectory never does, because a handle does not say where its file is.
     - `replaces`: the device number of a dead mount. Nothing is mounted unless that is still at the mount point.
 
-    The timeout, `lost_found` and the write-back settings are described in vfs/options.py.
+    The timeout, `lost_found`, `data_url` and the write-back settings are described in vfs/options.py.
     """
 
     url: str
@@ -86,6 +86,7 @@ class MountSettings(NamedTuple):
     definitions: str = DEFINITIONS
     lost_found: Path | None = None
     replaces: str | None = None
+    data_url: str = ""
 
 
 def default_binding() -> str:
@@ -149,6 +150,7 @@ class Mount:
             settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
             settings.unchanging, settings.completes, notes_accesses=not flags_of(settings.kernel_options) & MS_NOATIME,
             stable_cookies=settings.stable_cookies, owner=self, lost_found=settings.lost_found,
+            data_url=settings.data_url,
             volume=JoinVolume(settings.volume, host, definitions=settings.definitions) if settings.volume else None,
         )  # fmt: skip
         self._vfs = VFS(settings.url, f"{host}:{settings.mountpoint}", options, SYSTEM, mounts.resources)
@@ -181,13 +183,13 @@ class Mount:
                 self._serving.result()
             raise self._vfs.refusal() or Unavailable("the mount was stopped before it was ready")
 
-    async def flush(self) -> None:
+    async def flush(self, *, needs_session: bool = True) -> None:
         """Wait, without a time limit, until the namenode has all changes or the mount has ended.
 
-        It waits out an outage even without changes, so that `stop` can then release the volume. Raises InputOutput if a
-        change was lost.
+        With `needs_session` it waits out an outage even without changes, so that `stop` can then release the volume.
+        Raises InputOutput if a change was lost.
         """
-        flushing = asyncio.create_task(self._flush(), name="flush")
+        flushing = asyncio.create_task(self._flush(needs_session=needs_session), name="flush")
         try:
             await asyncio.wait([flushing, self._life], return_when=asyncio.FIRST_COMPLETED)
             if flushing.done():
@@ -197,11 +199,11 @@ class Mount:
         finally:
             flushing.cancel()
 
-    async def _flush(self) -> None:
+    async def _flush(self, *, needs_session: bool) -> None:
         while True:
             with suppress(InUse):  # programs keep writing, or the mount's timeout has passed
                 await self._vfs.getxattr(_ITSELF, ROOT, FLUSH_XATTR)
-                if self._vfs.is_connected or self._vfs.refusal() is not None:
+                if not needs_session or self._vfs.is_connected or self._vfs.refusal() is not None:
                     return
             await asyncio.sleep(_FLUSH_AGAIN_S)
 

@@ -125,19 +125,9 @@ class TokenRoutes:
 
     async def _issue(self, wanted: TokenRecord, *, for_setup_code: bool = False) -> web.Response:
         def insert(txn: Txn) -> tuple[str, TokenRecord]:
-            """Create and store a token. If the transaction is retried, this creates a different one."""
             if for_setup_code and had_admin(txn):  # a concurrent login was first
                 raise NoToken(USED)
-            _prepare(txn, wanted.path, wanted.user, self._clock.wall_ns())
-            while True:
-                text = new_token(self._chance.randbytes(TOKEN_BYTES))
-                token = read_token(text)
-                assert token is not None
-                if find_token(txn, token.id) is None:
-                    break
-            record = replace(wanted, id=token.id, digest=token.digest)
-            put_token(txn, record)
-            return text, record
+            return insert_token(txn, wanted, self._chance, self._clock.wall_ns())
 
         text, record = await self._engine.transact(partial(change_tree, insert))  # it may create directories
         log.info(event("token created", token=record.id, rights=record.rights, path=_text(record.path)))
@@ -205,6 +195,20 @@ class TokenRoutes:
             return [_body(token) for token in scan_tokens(txn)]
 
         return answer_json(TokensBody(self._engine.read(read)))
+
+
+def insert_token(txn: Txn, wanted: TokenRecord, chance: Random, now_ns: int) -> tuple[str, TokenRecord]:
+    """Create and store a token, and its directory. If the transaction is retried, this creates a different token."""
+    _prepare(txn, wanted.path, wanted.user, now_ns)
+    while True:
+        text = new_token(chance.randbytes(TOKEN_BYTES))
+        token = read_token(text)
+        assert token is not None
+        if find_token(txn, token.id) is None:
+            break
+    record = replace(wanted, id=token.id, digest=token.digest)
+    put_token(txn, record)
+    return text, record
 
 
 def _is_named(token: TokenRecord, name: bytes | None) -> bool:

@@ -10,6 +10,7 @@ from dfslib.namenode.access.admission import Authenticator
 from dfslib.namenode.access.app import TokenRoutes
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.api.events.app import EventRoutes
+from dfslib.namenode.api.http.agents import AgentRoutes
 from dfslib.namenode.api.http.cluster import ClusterRoutes
 from dfslib.namenode.api.http.datanodes import DatanodeRoutes
 from dfslib.namenode.api.http.exporters import ExporterLinks, ExporterRoutes, reader_route
@@ -75,6 +76,7 @@ class ControlPlane:
             *self.exporters.routes(),
             *GatewayRoutes(acceptance, monitor.services).routes(),
             host_route(engine, monitor.services),
+            *AgentRoutes(engine, acceptance, settings["DFS_AGENT_SCOPE"], context.ports.chance).routes(),
             *backups.routes(),
             reader_route(trust, clients, engine),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),

@@ -26,6 +26,7 @@ from dfslib.runtime.shown_token import authorization, token_of_file
 from dfslib.security.signatures import Message
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire import messages, routes
+from dfslib.wire.agents import AgentAnswer, AgentRequest
 from dfslib.wire.batch_layouts import LayoutsBody, LayoutsRequest
 from dfslib.wire.entries import EntriesBody
 from dfslib.wire.exporters import ExporterAnswer, ExporterRequest
@@ -118,17 +119,24 @@ class NamenodeClient:
         """Send an exporter's heartbeat. The namenode responds after about a second."""
         answer, signed = await self._request_with_key(routes.CLUSTER_EXPORT, ExporterAnswer, request)
         self._trust.set_namenode_time(answer.time_s)
-        self._trust.set_root(answer.root)
-        await self._note_secret()
-        await self._install_key(answer.key, signed)
+        await self._follow_root(answer.root, answer.key, signed)
         return answer
 
     async def admit_gateway(self, request: GatewayRequest) -> GatewayAnswer:
         answer, signed = await self._request_with_key(routes.CLUSTER_GATEWAY, GatewayAnswer, request)
-        self._trust.set_root(answer.root)
-        await self._note_secret()
-        await self._install_key(answer.key, signed)
+        await self._follow_root(answer.root, answer.key, signed)
         return answer
+
+    async def admit_agent(self, request: AgentRequest) -> AgentAnswer:
+        answer, signed = await self._request_with_key(routes.CLUSTER_AGENT, AgentAnswer, request)
+        await self._follow_root(answer.root, answer.key, signed)
+        return answer
+
+    async def _follow_root(self, root: str, key: OwnKeyBody | None, signed: Signed | None) -> None:
+        """Switch to the root key that an answer names, and to the new key that it may bring."""
+        self._trust.set_root(root)
+        await self._note_secret()
+        await self._install_key(key, signed)
 
     async def _note_secret(self) -> None:
         if self._trust.is_first_with_secret:
@@ -138,7 +146,7 @@ class NamenodeClient:
                 log.warning(event("cannot record that the namenode has the cluster secret", reason=error))
 
     async def _request_with_key(
-        self, path: str, kind: type[T], request: JoinRequest | ExporterRequest | GatewayRequest
+        self, path: str, kind: type[T], request: JoinRequest | ExporterRequest | GatewayRequest | AgentRequest
     ) -> tuple[T, Signed | None]:
         """Send a signed POST request to the namenode, first requesting a signing key if this node has none."""
         # after a full round, all may just be slow

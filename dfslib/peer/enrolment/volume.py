@@ -46,6 +46,7 @@ _LOCKED: Final = {
     ServerKind.DATANODE: "the volume",
     ServerKind.EXPORTER: "this folder is already exported to that path: its key",
     ServerKind.GATEWAY: "this gateway's key",
+    ServerKind.AGENT: "this volume agent's key",
 }
 _FOLDERS: Final = ("blocks", "tmp", "metadata", "quarantine")
 _IDENTITY: Final = "identity.json"

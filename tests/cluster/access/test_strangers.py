@@ -232,7 +232,8 @@ JOIN: dict[str, Any] = {
 FOR_NODES = [
     one
     for one in INTERNAL_ENDPOINTS
-    if one.who is Who.NODE and not one.path.startswith((routes.CLUSTER_EXPORT, routes.CLUSTER_GATEWAY))
+    if one.who is Who.NODE
+    and not one.path.startswith((routes.CLUSTER_EXPORT, routes.CLUSTER_GATEWAY, routes.CLUSTER_AGENT))
 ]
 """Exporters have keys of their own: test_export_access.py."""
 

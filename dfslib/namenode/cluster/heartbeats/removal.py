@@ -20,6 +20,7 @@ from dfslib.tree.approvals import (
     end_generation,
     put_approval,
 )
+from dfslib.tree.tokens import delete_tokens_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 log = logging.getLogger("dfs.membership")
@@ -128,6 +129,7 @@ class Removal:
 
 def _forget(node: NodeId, standing: ApprovalRecord | None, txn: Txn) -> None:
     holders.delete_node(txn, node)
+    delete_tokens_of(txn, node)
     if standing is not None:
         put_approval(txn, standing)
 
@@ -135,5 +137,6 @@ def _forget(node: NodeId, standing: ApprovalRecord | None, txn: Txn) -> None:
 def _revoke(txn: Txn, record: ApprovalRecord) -> GenerationRecord:
     """Commit a revocation, and rotate the shared read key, which the revoked datanode knows."""
     holders.delete_node(txn, record.node_id)
+    delete_tokens_of(txn, record.node_id)
     put_approval(txn, record)
     return end_generation(txn, record.since_ns)

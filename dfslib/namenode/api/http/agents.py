@@ -1,0 +1,80 @@
+"""`/cluster/agent`: admits a host's volume agent like any other server, and gives it a token for the volumes.
+
+That is an ordinary stored token, because the host needs it after a power cut, before the agent's task runs. An agent's
+key is good for nothing else.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from random import Random
+
+from aiohttp import web
+
+from dfslib.errors import Unproven
+from dfslib.model import NodeId, Rights, ServerKind
+from dfslib.namenode.access.app import insert_token
+from dfslib.namenode.cluster.membership.acceptance import Acceptance
+from dfslib.namenode.cluster.membership.signed_requests import SignedRequest, signed_handler
+from dfslib.namenode.cluster.membership.trust import Signed
+from dfslib.namenode.history.snapshots.engine import change_tree
+from dfslib.runtime.logs import event
+from dfslib.transfer.answers import answer_json
+from dfslib.tree import keys
+from dfslib.tree.tokens import TokenRecord, delete_tokens_of, find_token
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.wire import messages, routes
+from dfslib.wire.agents import AgentAnswer, AgentRequest
+from dfslib.wire.versions import require_protocol
+
+log = logging.getLogger("dfs.agents")
+
+
+class AgentRoutes:
+    """`scope` holds the components of the directory that the agents' tokens may write."""
+
+    def __init__(
+        self, engine: MetadataEngine, acceptance: Acceptance, scope: tuple[bytes, ...], chance: Random
+    ) -> None:
+        self._engine = engine
+        self._acceptance = acceptance
+        self._trust = acceptance.trust
+        self._scope = scope
+        self._chance = chance
+
+    def routes(self) -> list[web.RouteDef]:
+        handler = signed_handler(self._trust, self.admit, check_version=_check_version, kind=ServerKind.AGENT)
+        return [web.post(routes.CLUSTER_AGENT, handler)]
+
+    async def admit(self, signed: SignedRequest) -> web.Response:
+        message, by, cluster = messages.decode(signed.body, AgentRequest), signed.by, self._acceptance.cluster
+        signed.require(message.node_id)
+        cluster.require_same(ServerKind.AGENT, message.cluster_id, message.epoch)
+        self._acceptance.require(by, signed.request.remote or "")
+        if await self._acceptance.admit(by):
+            log.info(event("volume agent admitted", node=by.node, host=message.host))
+        token = ""
+        if not self._engine.read(partial(self._has_token, message)):
+            token, record = await self._engine.transact(partial(change_tree, partial(self._replace_token, message)))
+            log.info(event("token created", token=record.id, rights=record.rights, agent=by.node, host=message.host))
+        answer = AgentAnswer(cluster.id, cluster.epoch, token, self._trust.root.first.name, self._trust.key_for(by))
+        return answer_json(answer)
+
+    def _has_token(self, message: AgentRequest, txn: ReadTxn) -> bool:
+        known = find_token(txn, message.token_id) if message.token_id else None
+        wanted = message.node_id, message.token_digest, self._scope
+        return known is not None and (known.agent, known.digest.hex(), known.path) == wanted
+
+    def _replace_token(self, message: AgentRequest, txn: Txn) -> tuple[str, TokenRecord]:
+        if txn.get(keys.admitted(NodeId(message.node_id))) is None:
+            raise Unproven(f"volume agent {message.node_id} was just revoked or forgotten")
+        delete_tokens_of(txn, message.node_id)
+        now_ns = self._trust.clock.wall_ns()
+        name = f"volume agent {message.node_id[:8]} on {message.host}"
+        wanted = TokenRecord("", b"", Rights.WRITE, self._scope, now_ns // 10**9, name=name, agent=message.node_id)
+        return insert_token(txn, wanted, self._chance, now_ns)
+
+
+def _check_version(peer: messages.Introduction, _: Signed | None) -> None:
+    require_protocol(ServerKind.AGENT, peer.protocol, peer.version)

@@ -1,0 +1,92 @@
+"""One `docker stack deploy` gives every host volumes, and removing the stack removes the agents."""
+
+from __future__ import annotations
+
+import sys
+
+from tests.cluster.harness.real_cluster import ROOT, wait_until
+from tests.swarm import engine
+from tests.swarm.agent.swarm import SLOW_S, STACK
+from tests.swarm.databases import Database
+from tests.swarm.hosts import IMAGE, PROGRAMS
+
+
+def test_a_deploy_and_a_join_are_all_that_a_host_needs_until_the_stack_is_removed(make_swarm):
+    swarm = make_swarm("manager", "late")
+    manager, late = swarm.hosts
+    swarm.deploy()
+    written = manager.use("notes", "echo from the manager > /data/note")
+    assert written.returncode == 0, written.stderr
+
+    swarm.join(late)
+    mount = ["--mount", "source=notes,target=/data,volume-driver=dfs"]
+    swarm.serve("reader", late, *mount, *PROGRAMS, "--stop-grace-period=1s", IMAGE, "sleep", "infinity")
+    wait_until(lambda: late.docker("ps", "-q", "-f", "name=reader"), "the service runs on the new host", SLOW_S, 1)
+    reader = late.docker("ps", "-q", "-f", "name=reader")
+    assert late.docker("exec", reader, "cat", "/data/note") == "from the manager"
+
+    with swarm.log_in() as admin:
+        tokens = [token for token in admin.tokens() if token.name.startswith("volume agent")]
+        assert sorted((one.name.split()[-1], one.path, one.rights) for one in tokens) == [
+            ("late", "/volumes", "rw"),
+            ("manager", "/volumes", "rw"),
+        ]
+        admin.mkdir("/projects")
+        assert "/volumes" in manager.use("outside", "true", "subdir=/projects").stderr
+        (manager.folder / "token").write_text(admin.create_token("/projects").token)
+        allowed = manager.use("own", "touch /data/f", "subdir=/projects", f"token_file={manager.folder}/token")
+        assert allowed.returncode == 0, allowed.stderr
+        assert admin.exists("/projects/f")
+
+        for token in tokens:
+            admin.revoke_token(token.id)
+        late.docker("exec", reader, "sh", "-c", "echo with a new token > /data/note && sync /data/note")
+
+    manager.docker("stack", "rm", STACK)
+    wait_until(lambda: not manager.agents(), "the unused agent is removed", SLOW_S, 1)
+    assert late.state(reader)["Running"]
+    assert len(late.agents()) == 1
+    manager.docker("service", "rm", "reader")
+    wait_until(lambda: not late.agents(), "the other agent is removed", SLOW_S, 1)
+
+
+def test_agents_join_a_stack_with_tls_and_a_secret(make_swarm, tmp_path):
+    swarm = make_swarm("manager", "worker")
+    manager, worker = swarm.hosts
+    swarm.join(worker)
+    for words in (["init"], ["issue", "localhost", "--out", "dfs-tls"]):
+        engine.run([sys.executable, ROOT / "dfs.py", "ca", *words], folder=tmp_path)
+    for secret, file in (("crt", "dfs-tls.crt"), ("key", "dfs-tls.key"), ("ca", "ca/ca.crt")):
+        manager.docker("secret", "create", f"dfs-tls.{secret}", tmp_path / file)
+    swarm.deploy("tls", "secret", DFS_TLS_EXTERNAL="true")
+
+    assert_shared(worker, manager)
+    kept = [path.read_bytes() for path in (worker.folder / "docker/volumes/dfs_agent").rglob("*") if path.is_file()]
+    assert (tmp_path / "ca/ca.crt").read_bytes() in kept
+    for secret in ("dfs.secret", "dfs-tls.key"):
+        assert not any((tmp_path / secret).read_bytes() in content for content in kept)
+
+
+def test_volumes_outlive_one_of_three_namenodes(make_swarm):
+    swarm = make_swarm("one", "two", "three")
+    one, two, three = swarm.hosts
+    swarm.join(two, three, role="manager")
+    for number, host in enumerate(swarm.hosts, 1):
+        one.docker("node", "update", "--label-add", f"dfs.namenode={number}", host.name)
+    swarm.deploy("namenodes", ROOT / "tests/swarm/one_host.yml")
+    database = Database("sqlite", swarm)
+    container = three.docker("run", "--detach", "--env", "HOST=three", *database.arguments())
+    database.wait_for_commits(three)
+
+    one.power_off()
+    database.wait_for_commits(three)
+    three.docker("kill", container)
+    database.check(two)
+
+
+def assert_shared(writer, reader):
+    """A file that is large enough to reach the datanodes follows its volume to another host."""
+    written = writer.use("files", "head -c 20M /dev/urandom | tee /data/f | sha256sum")
+    read = reader.use("files", "sha256sum < /data/f")
+    assert (written.returncode, read.returncode) == (0, 0), written.stderr + read.stderr
+    assert read.stdout == written.stdout

@@ -1,0 +1,145 @@
+"""Containers with DFS volumes come back by themselves after a power cut, a restart of dockerd or a crashed mount."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+
+import pytest
+
+from tests.cluster.harness.real_cluster import wait_until
+from tests.swarm.agent.swarm import SLOW_S, on_all
+from tests.swarm.databases import Database
+from tests.swarm.hosts import IMAGE, PROGRAMS
+
+
+def start_databases(swarm, host):
+    """Run PostgreSQL as a plain container, and SQLite as a service."""
+    plain, service = Database("postgres", swarm), Database("sqlite", swarm)
+    options = ["--detach", "--name", plain.name, "--restart", "always", "--env", f"HOST={host.name}"]
+    host.docker("run", *options, *plain.arguments())
+    swarm.serve(service.name, host, *service.arguments())
+    for database in (plain, service):
+        database.wait_for_commits(host)
+    return plain, service
+
+
+def wait_restarted(database, since_s):
+    """Wait until a container that has started after `since_s` commits, and return how long that took."""
+
+    def commits():
+        records = database.records()
+        starts = [at for at, one in enumerate(records) if one.event == "started" and one.time_s > since_s]
+        return [one for one in records[starts[0] :] if one.event == "acknowledged"] if starts else []
+
+    wait_until(lambda: len(commits()) >= 50, f"{database.name} commits again", SLOW_S, 0.5)
+    return commits()[0].time_s - since_s
+
+
+def stop_and_check(swarm, host, databases):
+    swarm.manager.docker("service", "rm", "sqlite")
+    host.docker("rm", "--force", "postgres")
+    for database in databases:
+        database.check(swarm.manager)
+
+
+def show(capsys, what, **seconds):
+    with capsys.disabled():
+        print(f"\n{what}:", ", ".join(f"{name} after {time_s:.1f} s" for name, time_s in seconds.items()))
+
+
+def test_everything_returns_after_a_power_cut_of_all_hosts(make_swarm, capsys):
+    swarm = make_swarm("manager", "worker")
+    manager, worker = swarm.hosts
+    swarm.join(worker)
+    swarm.deploy()
+    databases = start_databases(swarm, worker)
+
+    def hold(name, *options):
+        manager.docker("volume", "create", "--driver", "dfs", name)
+        return manager.hold(name, "--name", name, "--stop-timeout", "0", *options)
+
+    (needed := manager.folder / "needed").mkdir()
+    returning = [hold("always", "--restart", "always"), hold("unless-stopped", "--restart", "unless-stopped")]
+    staying = [
+        hold("stopped", "--restart", "unless-stopped"),
+        hold("without-policy"),
+        hold("broken", "--restart", "always", "--mount", f"type=bind,source={needed},target=/needed"),
+    ]
+    manager.docker("stop", "stopped")
+
+    for host in swarm.hosts:
+        host.pause()
+    on_all(swarm.hosts, lambda host: host.power_off())
+    needed.rmdir()
+    began_s = time.time()
+    on_all(swarm.hosts, lambda host: host.power_on())
+    engines_s = time.time() - began_s
+    times = {database.name: wait_restarted(database, began_s) for database in databases}
+    show(capsys, "power cut", engines=engines_s, **times)
+    wait_until(lambda: all(manager.state(one)["Running"] for one in returning), "the containers run", SLOW_S, 1)
+    wait_until(lambda: str(needed) in manager.state("broken")["Error"], "the broken one has failed", SLOW_S, 1)
+    for host in swarm.hosts:
+        assert "Unable to locate plugin" not in host.log("dockerd")  # each costs a starting engine 15 s
+
+    needed.mkdir()
+    swarm.wait_settled()
+    stop_and_check(swarm, worker, databases)
+    assert [manager.state(one)["Status"] for one in staying] == ["exited"] * len(staying)
+    assert manager.volumes("local") == sorted(["dfs-local", "dfs_agent", "dfs_data", "dfs_name", "dfs_s3"])
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=lambda number: number.name)
+def test_restarting_the_only_engine_under_load_loses_no_commit(number, make_swarm, capsys):
+    swarm = make_swarm("only")
+    host = swarm.manager
+    swarm.deploy()
+    databases = start_databases(swarm, host)
+
+    began_s = time.time()
+    host.end_engine(number)
+    stopped_s = time.time() - began_s
+    if number == signal.SIGTERM:
+        assert host.container_processes() == []
+    host.start_engine()
+    engine_s = time.time() - began_s
+    times = {database.name: wait_restarted(database, began_s) for database in databases}
+    show(capsys, f"{number.name} to dockerd", stopped=stopped_s, engine=engine_s, **times)
+    assert "Force shutdown" not in host.log("dockerd")
+    assert "Unable to connect to plugin" not in host.log("dockerd")
+    stop_and_check(swarm, host, databases)
+
+
+def test_a_stopping_engine_lets_containers_finish_their_writes(make_swarm):
+    swarm = make_swarm("manager", "worker")
+    manager, worker = swarm.hosts
+    swarm.join(worker)
+    swarm.deploy()
+    script = "trap 'sleep 8; echo last words > /data/f; exit' TERM; touch /data/f; sleep infinity & wait"
+    options = ["--detach", "--stop-timeout", "60", "--mount", "source=slow,target=/data,volume-driver=dfs"]
+    container = worker.docker("run", *options, *PROGRAMS, IMAGE, "sh", "-c", script)
+    wait_until(lambda: worker.attempt("exec", container, "cat", "/data/f").returncode == 0, "it has set its trap")
+
+    worker.end_engine(signal.SIGTERM)
+    with swarm.log_in() as admin:
+        assert not admin.volume("slow").users
+    assert manager.use("slow", "cat /data/f").stdout == "last words\n"
+
+
+@pytest.mark.parametrize("victim", ["mount process", "agent container"])
+def test_containers_serve_again_after_their_mount_is_killed(victim, make_swarm, capsys):
+    swarm = make_swarm("only")
+    host = swarm.manager
+    swarm.deploy()
+    databases = start_databases(swarm, host)
+    (agent,) = host.agents()
+
+    began_s = time.time()
+    if victim == "mount process":
+        (pid,) = host.mount_processes(agent)
+        os.kill(pid, signal.SIGKILL)
+    else:
+        host.docker("kill", agent)
+    show(capsys, f"killed {victim}", **{one.name: wait_restarted(one, began_s) for one in databases})
+    stop_and_check(swarm, host, databases)
