@@ -21,6 +21,7 @@ import msgspec
 from dfslib.errors import Unavailable
 from dfslib.runtime.clocks import Clock
 from dfslib.volumes.processes import Process, find_process, process_ids
+from dfslib.wire.undecodable import UNDECODABLE
 
 ENGINE_NAME: Final = "dockerd"
 DEAD_AFTER_S: Final = 10.0
@@ -73,7 +74,7 @@ async def get_json(socket: Path, route: str, kind: type[T], timeout_s: float = _
         return None
     try:
         return msgspec.json.decode(body, type=kind)
-    except msgspec.DecodeError as error:
+    except UNDECODABLE as error:
         raise Unavailable(f"unexpected answer from the Docker engine (status {status}): {error}") from None
 
 

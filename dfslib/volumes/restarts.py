@@ -24,7 +24,6 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.volumes.containers import containers_using
 from dfslib.volumes.engine import call_engine, get_json
-from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.volumes")
 

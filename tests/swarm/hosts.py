@@ -98,7 +98,7 @@ class Host:
         self.env: dict[str, str] = {}
         self.command_prefix: list[str] = []
         self.engine: subprocess.Popen | None = None
-        self._socket = f"unix://{self.folder}/docker.sock"
+        self.socket = f"unix://{self.folder}/docker.sock"
         self._processes: list[subprocess.Popen] = []
         self._cgroup = Path(tempfile.mkdtemp(prefix=f"dfs-test-{name}-", dir=_own_cgroup()))
         self._init = 0
@@ -129,7 +129,7 @@ class Host:
         subprocess.run(self.command("import", "-", IMAGE), input=_image(), capture_output=True, check=True)
 
     def start_engine(self) -> None:
-        options = [*self.engine_options, "--host", self._socket, "--data-root", self.folder / "docker"]
+        options = [*self.engine_options, "--host", self.socket, "--data-root", self.folder / "docker"]
         self.engine = self._start("dockerd", "dockerd", *options)
 
         def answers() -> bool:
@@ -209,7 +209,7 @@ class Host:
         return found
 
     def command(self, *words: str | Path) -> list[str | Path]:
-        return ["docker", "--host", self._socket, *words]
+        return ["docker", "--host", self.socket, *words]
 
     def _start(self, name: str, *words: str | Path) -> subprocess.Popen:
         """Start a service in the host's namespaces, in a cgroup of its own."""
@@ -218,7 +218,7 @@ class Host:
 
     def _spawn(self, name: str, cgroup: Path, *words: str | Path) -> subprocess.Popen:
         command = ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', cgroup, *words]
-        env = environment_of(ROOT, DOCKER_HOST=self._socket, DFS_LOCAL_SOCKET="off")
+        env = environment_of(ROOT, DOCKER_HOST=self.socket, DFS_LOCAL_SOCKET="off")
         with (self.folder / f"{name}.log").open("ab") as log:
             self._processes.append(subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
         return self._processes[-1]

@@ -38,7 +38,7 @@ _NAME = "dfs-documents"
 
 
 def test_every_command_is_run_by_a_test() -> None:
-    sources = "".join(path.read_text() for path in Path(__file__).parent.glob("test_*.py"))
+    sources = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py"))
     cited = re.findall(r"documents\.block\(\"([^\"]+)\"\)", sources)
     run = {command for beginning in cited for command in documents.block(beginning)}
     assert run | _NOT_RUN.keys() == {command for block in documents.blocks() for command in block}

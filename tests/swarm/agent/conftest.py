@@ -7,26 +7,21 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.harness.real_cluster import ROOT
 from tests.suites import require
 from tests.swarm import engine
-from tests.swarm.agent.swarm import running_swarm
+from tests.swarm.agent.swarm import running_swarm, saved_image
 
 
 @pytest.fixture(scope="session")
 def images(tmp_path_factory):
-    """An archive for `docker load`. The engine that builds it changes nothing in the machine's network."""
+    """An archive for `docker load`."""
     require("ip", "nft", "iptables")
     if reason := engine.missing() or ("" if Path("/dev/fuse").exists() else "needs /dev/fuse"):
         pytest.skip(f"Docker cannot run here: {reason}")
-    folder = tmp_path_factory.mktemp("images")
-    with contextlib.ExitStack() as stack:
-        if not engine.variables():
-            stack.enter_context(
-                engine.running_engine(folder, "--bridge=none", "--iptables=false", "--ip-forward=false")
-            )
-        engine.command("save", "--output", folder / "images.tar", engine.build_image())
-    yield folder / "images.tar"
-    (folder / "images.tar").unlink()
+    archive = saved_image(tmp_path_factory.mktemp("images"), ROOT, engine.IMAGE)
+    yield archive
+    archive.unlink()
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import contextlib
 import json
 import os
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from dfslib.client.namenode import HttpNameNode
 from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 from tests.faults.network import Network
-from tests.swarm import engine
+from tests.swarm import documents, engine
 from tests.swarm.compose import files
 from tests.swarm.hosts import IMAGE, NOISE, PROGRAMS, Host
 
@@ -108,6 +108,10 @@ class Swarm:
         engine.run(command, env=self.env, folder=ROOT)
         self.wait_settled()
 
+    def run(self, command: str, here: Mapping[str, str]) -> None:
+        """Run a command of the manual on the manager. See `documents.run`."""
+        documents.run([command], here, DOCKER_HOST=self.manager.socket, **self.env)
+
     def wait_settled(self) -> None:
         def is_settled() -> bool:
             lines = self.manager.attempt("stack", "services", STACK, "--format", "{{.Name}} {{.Replicas}}").stdout
@@ -139,6 +143,16 @@ class Swarm:
         if self.manager.engine.poll() is None and (services := self.manager.attempt("service", "ls", "-q").stdout):
             parts.append(self.manager.attempt("service", "ps", "--no-trunc", *services.split()).stdout)
         return "\n".join(parts)
+
+
+def saved_image(folder: Path, checkout: Path, tag: str) -> Path:
+    """Build a checkout's image, and save it in `folder`. The engine for that leaves the machine's network alone."""
+    with contextlib.ExitStack() as stack:
+        if not engine.variables():
+            options = ["--bridge=none", "--iptables=false", "--ip-forward=false"]
+            stack.enter_context(engine.running_engine(folder, *options))
+        engine.command("save", "--output", folder / "image.tar", engine.build_image(checkout, tag))
+    return folder / "image.tar"
 
 
 def on_all(hosts: Sequence[SwarmHost], action) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from tests.cluster.harness.real_cluster import ROOT, wait_until
-from tests.swarm import engine
+from tests.swarm import documents, engine
 from tests.swarm.agent.swarm import SLOW_S, STACK
 from tests.swarm.databases import Database
 from tests.swarm.hosts import IMAGE, PROGRAMS
@@ -14,15 +14,17 @@ from tests.swarm.hosts import IMAGE, PROGRAMS
 def test_a_deploy_and_a_join_are_all_that_a_host_needs_until_the_stack_is_removed(make_swarm):
     swarm = make_swarm("manager", "late")
     manager, late = swarm.hosts
-    swarm.deploy()
+    deploy, serve = documents.block("DATA_HOST=10.0.0.1 docker stack deploy")
+    swarm.run(deploy, {" dfs$": " -c deploy/host-ports.yml --resolve-image never dfs"})
+    swarm.wait_settled()
     written = manager.use("notes", "echo from the manager > /data/note")
     assert written.returncode == 0, written.stderr
 
     swarm.join(late)
-    mount = ["--mount", "source=notes,target=/data,volume-driver=dfs"]
-    swarm.serve("reader", late, *mount, *PROGRAMS, "--stop-grace-period=1s", IMAGE, "sleep", "infinity")
-    wait_until(lambda: late.docker("ps", "-q", "-f", "name=reader"), "the service runs on the new host", SLOW_S, 1)
-    reader = late.docker("ps", "-q", "-f", "name=reader")
+    options = "--detach --no-resolve-image --constraint node.hostname==late --stop-grace-period 1s"
+    swarm.run(serve, {"IMAGE": f"{options} {' '.join(PROGRAMS)} {IMAGE} sleep infinity"})
+    wait_until(lambda: late.docker("ps", "-q", "-f", "name=notes"), "the service runs on the new host", SLOW_S, 1)
+    reader = late.docker("ps", "-q", "-f", "name=notes")
     assert late.docker("exec", reader, "cat", "/data/note") == "from the manager"
 
     with swarm.log_in() as admin:
@@ -46,7 +48,7 @@ def test_a_deploy_and_a_join_are_all_that_a_host_needs_until_the_stack_is_remove
     wait_until(lambda: not manager.agents(), "the unused agent is removed", SLOW_S, 1)
     assert late.state(reader)["Running"]
     assert len(late.agents()) == 1
-    manager.docker("service", "rm", "reader")
+    manager.docker("service", "rm", "notes")
     wait_until(lambda: not late.agents(), "the other agent is removed", SLOW_S, 1)
 
 
