@@ -10,7 +10,7 @@ import pytest
 from tests.cluster.harness.real_cluster import ROOT
 from tests.suites import require
 from tests.swarm import engine
-from tests.swarm.agent.swarm import running_swarm, saved_image
+from tests.swarm.agent.swarm import DFS_IMAGE, running_swarm, saved_image
 
 
 @pytest.fixture(scope="session")
@@ -19,7 +19,7 @@ def images(tmp_path_factory):
     require("ip", "nft", "iptables")
     if reason := engine.missing() or ("" if Path("/dev/fuse").exists() else "needs /dev/fuse"):
         pytest.skip(f"Docker cannot run here: {reason}")
-    archive = saved_image(tmp_path_factory.mktemp("images"), ROOT, engine.IMAGE)
+    archive = saved_image(tmp_path_factory.mktemp("images"), ROOT, DFS_IMAGE)
     yield archive
     archive.unlink()
 

@@ -22,6 +22,8 @@ from tests.swarm.compose import files
 from tests.swarm.hosts import IMAGE, NOISE, PROGRAMS, Host
 
 STACK = "dfs"
+DFS_IMAGE = "localhost/dfs:test"
+"""With this name, Swarm's attempt to pull it stays on the host."""
 SLOW_S = 4 * DEADLINE_S
 """For whatever needs several rounds of Swarm's scheduling and health checks."""
 _OWN_FILES = """
@@ -92,7 +94,7 @@ class Swarm:
         self.folder = folder
         self.hosts = hosts
         self.manager = hosts[0]
-        self.env = {"DATA_HOST": "unused", "DFS_IMAGE": engine.IMAGE, "DFS_SECRET": str(folder / "dfs.secret")}
+        self.env = {"DATA_HOST": "unused", "DFS_IMAGE": DFS_IMAGE, "DFS_SECRET": str(folder / "dfs.secret")}
         self.manager.docker("swarm", "init", "--advertise-addr", self.manager.address)
 
     def join(self, *hosts: SwarmHost, role: str = "worker") -> None:

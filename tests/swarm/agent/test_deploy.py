@@ -34,7 +34,7 @@ def test_a_deploy_and_a_join_are_all_that_a_host_needs_until_the_stack_is_remove
             ("manager", "/volumes", "rw"),
         ]
         admin.mkdir("/projects")
-        assert "/volumes" in manager.use("outside", "true", "subdir=/projects").stderr
+        assert "may not use /projects" in manager.use("outside", "true", "subdir=/projects").stderr
         (manager.folder / "token").write_text(admin.create_token("/projects").token)
         allowed = manager.use("own", "touch /data/f", "subdir=/projects", f"token_file={manager.folder}/token")
         assert allowed.returncode == 0, allowed.stderr
