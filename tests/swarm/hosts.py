@@ -48,7 +48,9 @@ sleep infinity &
 wait
 """
 """A host's first process, which also reaps orphans. The host has cgroup v2 even if the machine uses v1."""
-NOISE = re.compile(r".*(level=info|kernel parameter|Unable to find|vlan|memory limit|v2 registry|pulling image|devmapper|localhost/v2|EventChan).*\n")
+NOISE = re.compile(
+    r".*(level=info|kernel param|Unable to find|vlan|memory limit|pulling image|devmapper|localhost/v2|EventChan).*\n"
+)
 """Lines of dockerd's log that every run has."""
 
 
