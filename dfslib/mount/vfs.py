@@ -738,6 +738,8 @@ class VFS:
     async def fsyncdir(self, handle: Handle) -> None:
         ino = self._open_directories.get(handle).ino
         await self._writeback.until_flushed(ino, self._options.timeout_s)
+        if self._writeback.is_leased(ino):
+            return
         # A program may have seen another host's new name there, which is not yet replicated or acknowledged.
         with suppress(NotFound, AccessDenied):  # as above a token's scope; the namenode has still waited
             await self._session.call(wire.Sync(ino))

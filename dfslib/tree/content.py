@@ -85,6 +85,11 @@ def written(file: Attr, pieces: Sequence[tuple[int, int]], now_ns: int) -> Attr 
     return _with_new_version(replace(_resized(file, max([file.size, *ends])), allocated=file.allocated + grown), now_ns)
 
 
+def emptied(file: Attr, now_ns: int) -> Attr:
+    """Predict a regular file's attributes after `truncate` to 0 bytes."""
+    return _with_new_version(replace(file, size=0, allocated=0), now_ns)
+
+
 def truncate(txn: Txn, ino: InodeId, size: int, now_ns: int) -> Attr:
     """Shorten the file to `size` bytes, or extend it with a hole (truncate(2))."""
     old = _regular(txn, ino)

@@ -609,7 +609,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
     - `ino`: the inode that it created, removed, renamed or changed.
     - `replaced`: the inode that had the new name, or the file whose data is overwritten.
-    - `version`: the version of the file that it removes or replaces, if known.
+    - `version`: the version of the file that it removes, replaces or truncates, if known.
     - `named`: the written file had a name, so the data must not vanish silently if another client has removed it.
     """
 

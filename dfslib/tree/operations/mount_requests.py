@@ -47,7 +47,7 @@ class Step(msgspec.Struct, frozen=True):
     `found` lists the inode that each name must refer to (NOTHING if it must not exist), so that the operation cannot
     remove, move or replace another client's entry. `file` is the file that it modifies; if that is gone, the operation
     is skipped, or fails if `named` is set. `version` is the mount's version of the file that loses the last name in
-    `found`, or 0.
+    `found` or is truncated, or 0.
     """
 
     operation: Operation
@@ -125,11 +125,14 @@ class Follow(Operation, frozen=True):
 def _file_exists(txn: Txn, step: Step) -> bool:
     """Return whether the file that a write-back operation changes still exists.
 
-    Raises Stale instead if another client has removed a file that the operation writes.
+    Raises Stale instead if another client has removed a file that the operation writes, or written one that it
+    truncates.
     """
     file = records.find_attr(txn, step.file)
     if step.named and (file is None or not file.nlink):
         raise Stale("another client has removed this file meanwhile")
+    if step.version and file is not None and file.version != step.version:
+        raise Stale("another client has written this file meanwhile")
     return file is not None
 
 
@@ -179,7 +182,7 @@ def _step(step: wire.Step, new_block: Callable[[], BlockId]) -> Step:
     if isinstance(request, wire.Commit):
         return Step(write_of(request, request.extents), step.time_ns, file=step.ino, named=step.named)
     if isinstance(request, wire.SetAttr):
-        return Step(operation_of(request), step.time_ns, file=step.ino)
+        return Step(operation_of(request), step.time_ns, file=step.ino, version=step.version, named=step.named)
     if isinstance(request, wire.Create):
         request = replace(request, exclusive=True)  # the mount created it as a new entry
     elif isinstance(request, wire.Unlink | wire.Rmdir | wire.Rename):

@@ -156,6 +156,12 @@ class ExclusiveLeases:
             self.will_change(change.parent)
         self._is_emptying |= isinstance(change, wire.Rmdir)
 
+    def rewriting(self, ino: InodeId) -> None:
+        """Keep or resume the lease on a private file's directory: a program that rewrites a file may rewrite more."""
+        if (directory := self._keys.directory_of(ino)) is not None:
+            self._idle_since_s.pop(directory, None)
+            self.resume([directory])
+
     def want(self, directory: InodeId) -> None:
         """Count a change in the directory, and request an exclusive lease once there have been enough."""
         self._wanted[directory] = self._wanted.pop(directory, 0) + 1

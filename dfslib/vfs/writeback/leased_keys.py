@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.model import Attr, Entry, InodeId
+from dfslib.model import Attr, Entry, FileType, InodeId
 from dfslib.tree import content, keys, records
 from dfslib.tree.attrs import kill_privileges
 from dfslib.tree.operations.mount_requests import operation_of
@@ -335,6 +335,17 @@ class LeasedKeys:
         records.put_attr(txn, written)
         self._apply(txn.writes)
         return written
+
+    def empty(self, request: wire.SetAttr, now_ns: int) -> Attr:
+        """Apply a truncation to 0 bytes as the namenode will. Raises NotLeased for anything but a regular file."""
+        if (attr := self.attr(request.ino)).type is not FileType.FILE:
+            raise NotLeased
+        txn = WriteBuffer(self)
+        records.put_attr(txn, content.emptied(attr, now_ns))
+        if request.kill_privileges:
+            kill_privileges(txn, request.ino)
+        self._apply(txn.writes)
+        return self.attr(request.ino)
 
     def _apply(self, writes: Writes) -> None:
         """Store the keys that an operation has written."""

@@ -105,6 +105,8 @@ class MetadataWriteback:
             return await self._look_up_unknown(operation, ask, limit_s)
         if isinstance(operation, wire.ReadDirectory) and (entries := await self._list_without_flush(operation, ask)):
             return entries
+        if isinstance(operation, wire.SetAttr) and operation.size == 0:
+            self._directories.rewriting(operation.ino)
         if self._directories.asking or self._steps:
             losses = self._steps.losses
             await self._flush_before(operation, limit_s)
@@ -446,12 +448,23 @@ class MetadataWriteback:
 
     def _set_attributes(self, request: wire.SetAttr) -> wire.Result:
         self._directories.require_quiet_file(request.ino)
-        if request.size is not None:
-            raise NotLeased
         self._keys.require_changeable(request.ino)
+        if request.size is not None:
+            return self._empty(request)
         done = self._run(request, request.ino, self._clock.wall_ns())
         assert done is not None
         return wire.Attributes(done)
+
+    def _empty(self, request: wire.SetAttr) -> wire.Result:
+        """Queue a truncation to 0 bytes. The result of any other depends on where the file has holes."""
+        if request != wire.SetAttr(request.ino, size=0, kill_privileges=request.kill_privileges):
+            raise NotLeased
+        version, now_ns = self._keys.version(request.ino), self._clock.wall_ns()
+        attr = self._keys.empty(request, now_ns)
+        self._directories.rewriting(attr.ino)
+        self._steps.add(wire.Step(request, now_ns, attr.ino, attr.ino, version, named=attr.nlink > 0), attr)
+        self.completed += 1
+        return wire.Attributes(attr)
 
     def _write_bytes(self, request: wire.Write) -> wire.Result:
         """Queue a write, whose bytes are stored when the queue is flushed."""
@@ -478,6 +491,10 @@ class MetadataWriteback:
     def takes_write(self, ino: InodeId, *, sync: bool) -> bool:
         """See `session.client.Writeback`."""
         return self._keys.is_private(ino) and (not sync or bool(self._steps))
+
+    def is_leased(self, directory: InodeId) -> bool:
+        """Return whether no other client can have changed the directory since a commit that is durable."""
+        return self._keys.has_names(directory) and self._session.has_lease
 
     def is_asking_for(self, directory: InodeId) -> bool:
         """Return whether a lease request or downgrade is in flight for the directory."""

@@ -18,7 +18,7 @@ from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries
-from dfslib.vfs.writeback.replay import Replay, located, paths_of
+from dfslib.vfs.writeback.replay import Replay, is_truncation, located, paths_of
 from dfslib.wire import session as wire
 from dfslib.wire.quotas import Amount
 
@@ -56,7 +56,7 @@ class _Queued(Struct, frozen=True, gc=False):
 
     step: wire.Step
     attr: Attr | None
-    """The attributes of the inode that it has created or written."""
+    """The attributes of the inode that it has created, written or truncated."""
     base: int
     """The offset that the pieces of a write are relative to."""
     size: int
@@ -183,11 +183,12 @@ class OperationQueue:
                     self._paths[ino] = self._names.path_to(ino)
 
     def unflushed_writes(self) -> Iterator[tuple[Attr, str, list[tuple[int, Buffer]]]]:
-        """Yield the file, its path and the bytes with their offsets for each queued write, in order."""
+        """Yield the file, its path and the bytes with their offsets for each write that no truncation follows."""
         self.note_paths()
         files = _attrs(self._steps, wire.Write)
-        for one in self._steps:
-            if isinstance(write := one.step.operation, wire.Write):
+        emptied_at = {one.step.ino: at for at, one in enumerate(self._steps) if is_truncation(one.step)}
+        for at, one in enumerate(self._steps):
+            if isinstance(write := one.step.operation, wire.Write) and at > emptied_at.get(write.ino, -1):
                 pieces: list[tuple[int, Buffer]] = [(one.base + piece.offset, piece.data) for piece in write.pieces]
                 yield files[write.ino], self._paths[write.ino], pieces
 
@@ -296,7 +297,7 @@ class OperationQueue:
         self._is_replaying = True
         self.note_paths()
         self._session.force_reconnect()
-        written, created = _attrs(self._steps, wire.Write), _attrs(self._steps, wire.Create)
+        written, created = _attrs(self._steps, wire.Write, wire.SetAttr), _attrs(self._steps, wire.Create)
         replay = Replay(self, self._mount, self._paths, written, created, self._note_error)
         try:
             for left in reversed(range(len(self._steps))):
@@ -435,6 +436,6 @@ def _destroyed(step: wire.Step) -> InodeId:
     return step.ino if isinstance(step.operation, wire.Unlink) else step.replaced
 
 
-def _attrs(queued: Iterable[_Queued], kind: type) -> dict[InodeId, Attr]:
-    """Return the latest attributes of the inodes that steps of this kind create or write."""
-    return {one.step.ino: one.attr for one in queued if one.attr is not None and isinstance(one.step.operation, kind)}
+def _attrs(queued: Iterable[_Queued], *kinds: type) -> dict[InodeId, Attr]:
+    """Return the latest attributes of the inodes that steps of these kinds create, write or truncate."""
+    return {one.step.ino: one.attr for one in queued if one.attr is not None and isinstance(one.step.operation, kinds)}

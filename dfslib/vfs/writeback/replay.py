@@ -7,7 +7,7 @@ overwritten:
 |---|---|---|
 | create, link, rename | the new name is taken, or its directory is gone | it goes to /lost+found/MOUNT/PATH |
 | mkdir | a directory has the name | the two are merged; entries that collide stay in /lost+found |
-| write | others have changed or removed the file | the bytes go to a new file in /lost+found |
+| write, truncate | others have changed or removed the file | the bytes go to a new file in /lost+found |
 | unlink, rmdir, rename | others have replaced, written or filled what it is about | it is skipped |
 
 A displaced inode keeps its number, so later operations on it, or inside it, apply unchanged. That is why a directory is
@@ -126,7 +126,7 @@ class Replay:
     async def _resolve(self, step: wire.Step, error: DfsError) -> None:
         """The namenode may also have applied the step so long ago that it does not remember the request."""
         operation = step.operation
-        if isinstance(operation, wire.Write):
+        if isinstance(operation, wire.Write) or is_truncation(step):
             await self._copy(step, error)
         elif isinstance(operation, wire.Create):
             if await self._attr(step.ino) is None:
@@ -251,6 +251,10 @@ class Replay:
 
     def _path(self, name: Name) -> str:
         return _joined(self._paths, name)
+
+
+def is_truncation(step: wire.Step) -> bool:
+    return isinstance(step.operation, wire.SetAttr) and step.operation.size is not None
 
 
 def located(step: wire.Step) -> Iterable[InodeId]:

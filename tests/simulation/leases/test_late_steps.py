@@ -13,6 +13,7 @@ import pytest
 from dfslib.errors import Exists, Stale
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.vfs import VFS
+from dfslib.vfs.filesystem import Handle, LockOwner
 from dfslib.wire import session as wire
 from tests.cluster.harness.plain_http import Answer
 from tests.simulation.harness.cluster import Mount
@@ -256,3 +257,26 @@ async def test_a_leader_that_stops_does_not_answer_without_a_mount_that_returns_
     await sleep(15)
     assert (await scene.call("GET", "/fs/own/3")).status == 404
     assert not own.vfs._writeback.losses
+
+
+@scenario(1, DFS_SESSION_GRACE="5")
+async def test_late_truncation_spares_what_another_mount_has_written(scene: Scene) -> None:
+    own, other, directory = await own_directory(scene)
+    file = (await scene.world.run(own.process, own.vfs.lookup(caller(), directory, b"3"))).ino
+
+    async def rewrite() -> Handle:
+        opened = await own.vfs.open(caller(), file, os.O_WRONLY | os.O_TRUNC)
+        await own.vfs.write(caller(), opened.handle, 0, b"late", append=False)
+        await own.vfs.flush(opened.handle, LockOwner(1))
+        return opened.handle
+
+    scene.cluster.cut_off(own)
+    handle = await scene.world.run(own.process, rewrite())
+    await scene.world.run(other.process, other.vfs.lookup(caller(), directory, b"3"))
+    await scene.world.run(other.process, write(other.vfs, file))
+    scene.world.network.mend()
+    await sleep(15)
+    assert await scene.read("/own/3") == b"new"
+    assert await scene.read(f"/lost+found/{own.name}/own/3") == b"late"
+    with pytest.raises(Stale):
+        await scene.world.run(own.process, own.vfs.fsync(handle, data_only=False))

@@ -370,3 +370,38 @@ def test_mounts_are_as_one_local_disk(seed: int, count: int, monkeypatch: pytest
         assert any(vfs._writeback.completed for vfs in mounts)
 
     with_mounts(count, run, completes=True)
+
+
+def test_private_files_are_rewritten_without_requests() -> None:
+    async def run(namenode: InProcess, one: VFS, other: VFS) -> None:
+        directory = await own_directory(one)
+        ino = await make(one, directory, b"file", b"the first and longer text")
+        await one.setattr(PROGRAM, ino, AttrUpdate(mode=0o6755), None)
+        await one._writeback.until_flushed()
+        asked = counted(one)
+        opened = await one.open(PROGRAM, ino, os.O_WRONLY | os.O_TRUNC, kill_privileges=True)
+        emptied = await one.getattr(PROGRAM, ino, None)
+        assert (emptied.size, emptied.allocated, emptied.mode) == (0, 0, 0o755)
+        await one.write(PROGRAM, opened.handle, 0, b"short", append=False)
+        await one.flush(opened.handle, OWNER)
+        await one.release(opened.handle)
+        assert not {"Open", "SetAttr", "Write"} & asked.keys()
+        assert await other.lookup(PROGRAM, directory, b"file") == await one.getattr(PROGRAM, ino, None)
+        opened = await other.open(PROGRAM, ino, os.O_RDONLY)
+        assert b"".join(await other.read(opened.handle, 0, 100)) == b"short"
+        assert not one._writeback.losses
+
+    with_mounts(2, run, completes=True)
+
+
+def test_fsync_of_a_leased_directory_only_flushes() -> None:
+    async def run(namenode: InProcess, one: VFS) -> None:
+        directory = await own_directory(one)
+        opened = await one.opendir(PROGRAM, directory)
+        await make(one, directory, b"file", b"")
+        asked = counted(one)
+        await one.fsyncdir(opened.handle)
+        assert "Sync" not in asked
+        assert not one._writeback.unflushed_files()
+
+    with_mounts(1, run, completes=True)
