@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from dfslib.vfs.filesystem import Lock, LockKind
 from dfslib.vfs.locks.held import HeldLocks, Holder
+from dfslib.wire import session as wire
 
 
 @dataclass(eq=False)
@@ -40,6 +41,9 @@ class LockCalls:
     def __init__(self) -> None:
         self._calls: dict[Holder, list[LockCall]] = {}
         self._unreported = HeldLocks()
+
+    def __bool__(self) -> bool:
+        return bool(self._calls)
 
     def begin(self, holder: Holder, lock: Lock) -> LockCall:
         call = LockCall(holder, lock)
@@ -84,3 +88,20 @@ class LockCalls:
             if (request := call.last_request) is not None and not request.outcome.done()
             if any(map(request.lock.overlaps, locks))
         ]
+
+
+def request_for(holder: Holder, lock: Lock, *, wait: bool, claimed: int | None = None) -> wire.SetLock:
+    """Build a lock request. `claimed` is the generation of a lock that is being reclaimed."""
+    return wire.SetLock(
+        holder.ino,
+        holder.owner,
+        int(lock.kind),
+        lock.start,
+        lock.end,
+        lock.pid,
+        holder.flock,
+        wait,
+        claimed is not None,
+        claimed or 0,
+        lock.receipt,
+    )

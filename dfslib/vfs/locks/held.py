@@ -81,6 +81,10 @@ class HeldLocks:
     def holds(self, holder: Holder) -> bool:
         return holder in self._locks
 
+    def count(self, holder: Holder) -> int:
+        """Return the number of the holder's ranges."""
+        return len(self._locks.get(holder, ()))
+
     def writes_within(self, holder: Holder, lock: Lock) -> bool:
         """Return whether the holder has a write lock on any of the lock's bytes."""
         return any(held.kind is LockKind.WRITE and held.overlaps(lock) for held in self._locks.get(holder, ()))

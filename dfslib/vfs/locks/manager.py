@@ -33,8 +33,9 @@ from dfslib.peer.session.client import Call, SessionClient
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
-from dfslib.vfs.locks.calls import LockCall, LockCalls, LockRequest
+from dfslib.vfs.locks.calls import LockCall, LockCalls, LockRequest, request_for
 from dfslib.vfs.locks.held import HeldLocks, Holder, LockedThrough
+from dfslib.vfs.locks.whole_files import WholeFiles
 from dfslib.wire import session as wire
 
 log = logging.getLogger("dfs.locks")
@@ -73,6 +74,7 @@ class Locks:
         self._held = HeldLocks()
         self._through = LockedThrough()
         self._calls = LockCalls()
+        self._whole = WholeFiles(session, self._held, tasks, content.seen)
         self._unlocking: dict[asyncio.Task[None], Holder] = {}
         self._closing: dict[asyncio.Future[None], InodeId] = {}
         """Releases of the locks of closed files that are in progress."""
@@ -108,23 +110,34 @@ class Locks:
         """
         if self._held.holds(holder) and (lock.kind is not LockKind.WRITE or holder.flock):
             await self._content.written(holder.ino)  # this releases part of the lock, if only briefly: flock(2)
+        if self._set_here(handle, holder, lock):
+            return
         if lock.kind is LockKind.UNLOCK:
             self._held.set(holder, lock)
             if not await self._unlock_with_timeout(holder, lock):
                 raise Unavailable("the namenode has not confirmed the unlock yet; it is being retried")
             return
         async with nullcontext() if wait else self._timeout():
-            await self._until_unlocked(holder)
+            if not self._calls and not self._unlocking:
+                await self._whole.take_if_busy(holder, lock)
+                if self._set_here(handle, holder, lock):
+                    return
+            await self._until_unlocked(holder, wait=wait)
             self._through.add(handle, holder)
             call = self._calls.begin(holder, lock)
             try:
                 while not await self._advance(call, wait=wait):
-                    await self._until_unlocked(holder)
+                    await self._until_unlocked(holder, wait=wait)
                     self._through.add(handle, holder)  # a close by another thread has dropped that
             except (DfsError, asyncio.CancelledError):
                 self._spawn_unlock(holder, self._undo(call))
                 raise
             self._calls.succeeded(call)
+
+    def _set_here(self, handle: Handle, holder: Holder, lock: Lock) -> bool:
+        if is_set := self._whole.set(holder, lock):
+            self._through.add(handle, holder)
+        return is_set
 
     @asynccontextmanager
     async def _timeout(self) -> AsyncIterator[None]:
@@ -155,12 +168,21 @@ class Locks:
         except TimeoutError:
             raise Unavailable(f"no answer from the namenode for {loop.time() - began_s:.0f} s") from None
 
-    async def _until_unlocked(self, holder: Holder) -> None:
-        """Wait for the holder's unlocks in flight, which would release a new lock too."""
-        while earlier := [task for task, owner in self._unlocking.items() if owner == holder]:
-            await asyncio.wait(earlier)
+    async def _until_unlocked(self, holder: Holder, *, wait: bool) -> None:
+        """Wait for the holder's unlocks in flight, which would release a new lock too, and return the whole file.
+
+        A request that will `wait` returns all whole files, in which the namenode could see a deadlock.
+        """
+        while True:
+            if earlier := [task for task, owner in self._unlocking.items() if owner == holder]:
+                await asyncio.wait(earlier)
+            elif whole := [ino for ino in self._whole.files if wait or ino == holder.ino]:
+                await self._whole.until_returned(whole[0])
+            else:
+                return
 
     def _spawn_unlock(self, holder: Holder, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        self._whole.begin_return(holder.ino)
         task = self._tasks.spawn(work, "unlock")
         self._unlocking[task] = holder
         task.add_done_callback(self._unlocking.pop)
@@ -197,7 +219,7 @@ class Locks:
 
         The request is never abandoned: only its reply shows whether there is a grant to undo.
         """
-        seq, answering = self._session.begin(_request(call.holder, lock, wait=wait), patient=True)
+        seq, answering = self._session.begin(request_for(call.holder, lock, wait=wait), patient=True)
         outcome = asyncio.ensure_future(self._acquire(call, lock, answering))
         only_downgrades = lock.kind is LockKind.READ and not self._held.gaps(call.holder, lock)
         request = call.last_request = LockRequest(seq, lock, outcome, only_downgrades)
@@ -263,7 +285,9 @@ class Locks:
             released.set_result(None)
 
     async def until_closed(self, ino: InodeId) -> None:
-        """Wait until the namenode has released the locks of the file's closed handles."""
+        """Wait until the namenode has released the locks of the file's closed handles, and any others that no
+        program holds."""
+        await self._whole.until_returned(ino)
         if closing := [released for released, one in self._closing.items() if one == ino]:
             await asyncio.wait(closing)
 
@@ -310,11 +334,12 @@ class Locks:
         return bool(done)
 
     async def _unlock(self, holder: Holder, lock: Lock) -> None:
+        await self._whole.until_returned(holder.ino)
         await self._withdraw(self._calls.open_requests(holder, [lock]))
         self._held.set(holder, lock)  # some of it may have been granted meanwhile
         self._calls.given_up(holder, lock)
         try:
-            await self._session.call(_request(holder, lock, wait=False), patient=True)
+            await self._session.call(request_for(holder, lock, wait=False), patient=True)
         except SessionLost:
             pass  # the lock ended with the session
         except DfsError as error:
@@ -343,6 +368,8 @@ class Locks:
 
     async def reclaim(self, call: Call, *, lost: bool) -> None:
         """Reclaim all locks from a namenode that does not know them. `lost`: their session has ended."""
+        for ino in self._whole.files:  # only the programs' own locks are reclaimed
+            self._whole.begin_return(ino)
         refused = []
         for ino in self._held.inodes():
             if self._may_claim(ino, lost=lost) and await self._claim(ino, call, self._held.generation(ino)):
@@ -364,7 +391,7 @@ class Locks:
         """Reclaim the inode's locks of this generation, or with None request them as new locks."""
         try:
             for holder, lock in self._held.of(ino):
-                answer = await call(_request(holder, lock, wait=False, claimed=generation))
+                answer = await call(request_for(holder, lock, wait=False, claimed=generation))
                 assert isinstance(answer, wire.Done)
                 self._held.granted(ino, answer.generation)
         except LockLost:
@@ -373,20 +400,3 @@ class Locks:
             log.warning(event("lock not claimed", inode=ino, reason=error))
             return False
         return True
-
-
-def _request(holder: Holder, lock: Lock, *, wait: bool, claimed: int | None = None) -> wire.SetLock:
-    """Build a lock request. `claimed` is the generation of a lock that is being reclaimed."""
-    return wire.SetLock(
-        holder.ino,
-        holder.owner,
-        int(lock.kind),
-        lock.start,
-        lock.end,
-        lock.pid,
-        holder.flock,
-        wait,
-        claimed is not None,
-        claimed or 0,
-        lock.receipt,
-    )

@@ -17,6 +17,7 @@ from typing import Final
 from dfslib.errors import Deadlock, InputOutput, LockLost, SessionLost, Stale, Unavailable, WouldBlock
 from dfslib.model import ROOT
 from dfslib.vfs.filesystem import Handle, Lock, LockKind, LockOwner
+from dfslib.vfs.locks import whole_files
 from dfslib.wire.session import LOCK_END
 from tests.simulation.harness.clients import Broken
 from tests.simulation.harness.cluster import Mount
@@ -172,6 +173,8 @@ async def contend(simulation: Simulation) -> None:
     mounts = [Mount(world, number, completes=chance.random() < 0.5) for number in range(2)]
     for mount in mounts:
         await mount.start()
+    if simulation.chance("whole files").random() < 0.5:
+        _lock_whole_files_often(mounts)
     contest = Contest(scene, chance, flock=chance.random() < 0.3)
     programs = [Program(contest, mount, 1 + number) for mount in mounts for number in range(chance.randint(1, 3))]
     for _ in range(_ROUNDS):
@@ -181,6 +184,13 @@ async def contend(simulation: Simulation) -> None:
         await sleep(_SETTLED_S)
         mount = chance.choice(mounts)
         await world.run(mount.process, Program(contest, mount, 0).check())
+
+
+def _lock_whole_files_often(mounts: list[Mount]) -> None:
+    """Make plain mounts lock whole files as volumes do, and at every opportunity."""
+    vars(whole_files).update(_CALLS=1, _CONTENDED_S=0.0, _KEEP_S=0.05)
+    for mount in mounts:
+        mount.vfs._locks._whole._is_allowed = lambda: True  # type: ignore[method-assign]
 
 
 async def _cut_off(scene: Scene, mounts: list[Mount], chance: Random) -> None:

@@ -40,6 +40,7 @@ class Namenode:
         self.asked: list[Any] = []
         self.last_connected_s, self.grace_s = float("inf"), 0.05
         self.generation = 3
+        self.volume = None
         self.hears = asyncio.Event()
         self.hears.set()
         self.failures: dict[int, DfsError] = {}
