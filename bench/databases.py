@@ -1,4 +1,4 @@
-"""Compare PostgreSQL on mounts and on the local disk."""
+"""Compare PostgreSQL and SQLite on a volume and on the local disk, in turns."""
 
 from __future__ import annotations
 
@@ -8,19 +8,24 @@ import shutil
 import statistics
 import subprocess
 import tempfile
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final
 
+from bench.fsbench import sqlite_commits
 from bench.load import timed
+from http_client import HttpNameNode
 from tests.cluster.harness.real_cluster import Cluster
 from tests.contract.databases import AS_USER, BINARIES, Postgres, run_tool
-from tests.mount.real_mount import Mount
+from tests.mount.volume_host import Host
 
 _HERE: Final = Path(__file__).parents[1]
+_SQLITE_COMMITS: Final = 500
+_ROWS: Final = ("`initdb`", "`pgbench -c 4`", "SQLite commits", "SQLite commits in WAL mode")
 
 
-def measure(folder: Path, log: Path, seconds: int) -> tuple[float, float]:
-    """Return the seconds that initdb takes, and pgbench's transactions per second."""
+def postgres_rates(folder: Path, log: Path, seconds: int) -> tuple[float, float]:
+    """Return the runs of initdb and pgbench's transactions, per second."""
     folder.mkdir()
     if AS_USER:
         shutil.chown(folder, "postgres")
@@ -37,7 +42,13 @@ def measure(folder: Path, log: Path, seconds: int) -> tuple[float, float]:
         shutil.rmtree(folder)
     found = re.search(r"tps = ([\d.]+)", output)
     assert found is not None, output
-    return made_s, float(found[1])
+    return 1 / made_s, float(found[1])
+
+
+def measure(place: Path, log: Path, seconds: int) -> list[float]:
+    """Return the rates in `_ROWS`."""
+    sqlite = [sqlite_commits(place, mode, _SQLITE_COMMITS) for mode in ("delete", "wal")]
+    return [*postgres_rates(place / "postgres", log, seconds), *sqlite]
 
 
 def main() -> None:
@@ -45,28 +56,22 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="default: 3")
     parser.add_argument("--seconds", type=int, default=10, help="length of a pgbench run (default: 10)")
     args = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="bench-", dir=_HERE) as name:
+    with tempfile.TemporaryDirectory(prefix="bench-", dir=_HERE) as name, ExitStack() as stack:
         folder = Path(name)
         cluster = Cluster(folder, 3)
-        mounts = [Mount(cluster.url, folder / meta, "-o", f"meta={meta}") for meta in ("sync", "local")]
-        places = {"the local disk": folder, **{f"`meta={mount.path.name}`": mount.path for mount in mounts}}
-        figures: dict[str, list[tuple[float, float]]] = {place: [] for place in places}
-        try:
-            cluster.start()
-            for mount in mounts:
-                mount.start()
-            for number in range(args.rounds):
-                for place in places if number % 2 else reversed(places):
-                    figures[place].append(measure(places[place] / "postgres", folder / "log", args.seconds))
-                    print(place, *figures[place][-1], flush=True)
-        finally:
-            for mount in mounts:
-                mount.clean_up()
-            cluster.stop()
-    print("| PostgreSQL on | `initdb`, s | `pgbench -c 4`, transactions/s |\n|---|---|---|")
-    for place, rounds in figures.items():
-        made_s, rate = map(statistics.median, zip(*rounds, strict=True))
-        print(f"| {place} | {made_s:.1f} | {rate:,.0f} |")
+        stack.callback(cluster.stop)
+        cluster.start()
+        with HttpNameNode(cluster.url) as dfs:
+            dfs.create_volume("bench")
+        volume = stack.enter_context(closing(Host(cluster.url, folder / "host"))).mount("bench")
+        figures: dict[Path, list[list[float]]] = {folder: [], volume: []}
+        for number in range(args.rounds):
+            for place in figures if number % 2 else reversed(figures):
+                figures[place].append(measure(place, folder / "log", args.seconds))
+    local, on_volume = (map(statistics.median, zip(*rounds, strict=True)) for rounds in figures.values())
+    print("| per second | the local disk | a volume | ratio |\n|---|---|---|---|")
+    for row, base, rate in zip(_ROWS, local, on_volume, strict=True):
+        print(f"| {row} | {base:,.1f} | {rate:,.1f} | {rate / base:.2f} |")
 
 
 if __name__ == "__main__":

@@ -115,15 +115,11 @@ def main() -> None:
         again = [sys.executable, "-m", "bench.interfaces", "--in-namespace", *args.only]
         sys.exit(subprocess.call(slow_link.command(args.delay_ms, again)))
     with tempfile.TemporaryDirectory(prefix="bench-", dir=ROOT) as name:
-        cluster = Cluster(Path(name), 3, **({"DFS_AUTH": "open", "DFS_JOIN": "open"} if args.in_namespace else {}))
-        url = cluster.url.replace("127.0.0.1", slow_link.FAR) if args.in_namespace else cluster.url
+        cluster = Cluster(Path(name), 3)
+        url = slow_link.delay_cluster(cluster) if args.in_namespace else cluster.url
         mount = Mount(url, Path(name) / "mount")
         if args.in_namespace:
             mount.sockets = "off"
-            for server in cluster.servers:
-                server.env |= {"DFS_HOST": "0.0.0.0", "DFS_ADVERTISE_HOST": slow_link.FAR}
-            for server in cluster.datanodes:
-                server.env["DFS_NAMENODE_URL"] = url
         try:
             cluster.start()
             mount.start()

@@ -236,14 +236,16 @@ def restore(cluster: Cluster, files: int) -> str:
     )
 
 
+def is_followed(cluster: Cluster) -> bool:
+    """Return whether a datanode keeps the standby log."""
+    return bool(requests.get(f"{cluster.url}cluster", timeout=60).json()["metadata"]["log_copy"])
+
+
 def measure(cluster: Cluster, files: int) -> None:
     folder, last = Path(cluster.namenode.env["DFS_DB_PATH"]), path_of(files - 1)
 
     def checkpoints(epoch: int = 0) -> set[Path]:
         return set((cluster.folder / "data1" / "metadata").glob(f"checkpoint-{epoch:06}-*[0-9]"))
-
-    def is_followed() -> bool:
-        return bool(requests.get(f"{cluster.url}cluster", timeout=60).json()["metadata"]["log_copy"])
 
     requests.put(f"{cluster.url}fs/seed", CONTENT, timeout=60).raise_for_status()
     cluster.namenode.stop()
@@ -260,14 +262,14 @@ def measure(cluster: Cluster, files: int) -> None:
     page_us = cold_page_us(folder / DATA)
     print(f"lookups, cold: {lookups(cluster, files)}; one cold page alone: {page_us:.0f} µs")
     print("lookups, cached:", cached_lookups(cluster, files, folder / DATA))
-    wait_until(is_followed, "a datanode follows the log", _TIMEOUT_S)
+    wait_until(lambda: is_followed(cluster), "a datanode follows the log", _TIMEOUT_S)
     began_s = time.perf_counter()
     print(f"{CLIENTS} clients: {work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S)}")
     print(f"RssAnon: {anonymous_mib(cluster)} MiB")
     cluster.namenode.kill()
     before = checkpoints()
     print(f"start after SIGKILL: {seconds_to_serve(cluster, last):.1f} s")
-    wait_until(is_followed, "a datanode follows the log", _TIMEOUT_S)
+    wait_until(lambda: is_followed(cluster), "a datanode follows the log", _TIMEOUT_S)
     began_s = time.perf_counter()
     during = work(cluster, files, lambda: time.perf_counter() < began_s + _WORK_S and checkpoints() <= before)
     print(f"{CLIENTS} clients during a checkpoint: {during}; the store has {store_mib(folder):,} MiB")

@@ -17,6 +17,8 @@ import time
 from collections import deque
 from typing import Final
 
+from tests.cluster.harness.real_cluster import Cluster
+
 FAR: Final = "10.9.0.2"
 _NEAR: Final = "10.9.0.1"
 _TUNSETIFF: Final = 0x400454CA
@@ -27,6 +29,16 @@ _MTU: Final = 65535
 def command(round_trip_ms: float, inner: list[str]) -> list[str]:
     """Return the command line that runs `inner` in such a namespace."""
     return ["unshare", "--net", sys.executable, "-m", "bench.slow_link", str(round_trip_ms), *inner]
+
+
+def delay_cluster(cluster: Cluster) -> str:
+    """Inside the namespace, make a cluster that has not started use FAR for all traffic. Return the namenode's URL."""
+    url = cluster.url.replace("127.0.0.1", FAR)
+    for server in cluster.servers:
+        server.env |= {"DFS_HOST": "0.0.0.0", "DFS_ADVERTISE_HOST": FAR, "DFS_AUTH": "open", "DFS_JOIN": "open"}
+    for server in cluster.datanodes:
+        server.env["DFS_NAMENODE_URL"] = url
+    return url
 
 
 def _relay(device: int, delay_s: float, child: subprocess.Popen[bytes]) -> None:
