@@ -102,7 +102,7 @@ COMMANDS: Final = (
     Listed("profile", "manage named namenode addresses for --profile"),
     Listed("balance", "show the progress of disk rebalancing"),
     Listed("drain", "move a datanode's blocks elsewhere so that it can be removed"),
-    Listed("forget", "remove a permanently stopped datanode from the cluster"),
+    Listed("forget", "remove a datanode, gateway or volume agent that is gone"),
     Listed("evict", "end the session of a mount that others are waiting for"),
     Listed("node", "list, approve and revoke datanodes"),
     Listed("backup", "save the cluster's metadata to a file"),

@@ -33,6 +33,16 @@ def test_a_hanging_namenode_is_not_healthy(driver, make_cluster, place):
     wait_text(page, "#state", "Healthy")
 
 
+def test_missing_volume_agent_is_listed_and_explained(driver, make_cluster):
+    cluster = make_cluster(1)
+    assert call(cluster.url, "POST", f"{routes.CLUSTER_HOST}?host=%3Cb%3Enode7&version=0.4.0").status == 204
+    page = fresh_page(driver, cluster.url)
+    page.open("#cluster")
+    wait_text(page, "#services", "<b>node7")
+    wait_text(page, "[data-code=agents_missing]", "dfs forget '<b>node7'")
+    wait_text(page, "#services", "missing")
+
+
 def test_dead_datanodes_and_refused_writes_are_explained(driver, make_cluster):
     cluster = make_cluster(2, **AT_ONCE)
     assert call(cluster.url, "PUT", "/fs/file", b"data").status == 201
