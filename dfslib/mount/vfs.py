@@ -614,6 +614,8 @@ class VFS:
 
     def _require_fresh_path(self, caller: Caller, parent: InodeId) -> None:
         """Raise Stale if an open that creates a file may have reached its directory by an outdated path."""
+        if self._names.are_current() and self._retries.is_idle:
+            return
         since_s, asked = self._retries.since_s(caller, parent), self._retries.resumed.asked(caller)
         may_be_stale = self._names.may_be_stale(parent, since_s=since_s, asked=asked)
         if may_be_stale and self._retries.refuse(caller, parent, OPEN_S, making=True):

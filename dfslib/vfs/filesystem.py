@@ -397,7 +397,11 @@ class FileSystem(Protocol):
         ...
 
     def find_xattr(self, ino: InodeId, name: bytes) -> bytes | None:
-        """Return the result of `getxattr` if it is cached, or raise its error."""
+        """Return the result of `getxattr` if it is cached, b"" in place of NoAttribute, or raise its other error.
+
+        Only ACLs and capabilities are cached, and they are never empty. Their absence is the common answer: the kernel
+        asks before the first write to a file, and `ls -l` for every file.
+        """
         ...
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:

@@ -337,9 +337,7 @@ class TreeWithExports:
         if not is_exported(ino):
             return self._vfs.find_xattr(ino, name)
         require_supported(name)
-        if not name.startswith(b"user."):
-            raise NoAttribute
-        return None
+        return None if name.startswith(b"user.") else b""
 
     async def setxattr(self, caller: Caller, ino: InodeId, name: bytes, value: bytes, flags: int) -> None:
         place = self._inside(ino)

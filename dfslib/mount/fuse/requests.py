@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from dfslib.errors import InvalidArgument, Unavailable
+from dfslib.errors import InvalidArgument, NoAttribute, Unavailable
 from dfslib.model import FLUSH_XATTR, ROOT, AclChange, Attr, Buffer, FileType, InodeId
 from dfslib.mount.fuse import file_flags
 from dfslib.mount.fuse import protocol as fuse
@@ -73,6 +73,7 @@ class Owners(NamedTuple):
 
 _EMPTY: Final = KernelAnswer()
 _NOT_FOUND: Final = KernelAnswer(error=errno.ENOENT)
+_NO_ATTRIBUTE: Final = KernelAnswer(error=NoAttribute.errno)
 _UNKNOWN: Final = KernelAnswer(error=errno.ENOSYS)
 """After ENOSYS the kernel stops sending the operation, or uses a fallback."""
 _NO_SUCH_IOCTL: Final = KernelAnswer(error=errno.ENOTTY)
@@ -213,7 +214,9 @@ class Requests:
     def _find_xattr(self, request: KernelRequest) -> KernelAnswer | None:
         (name,) = _names(request.data[fuse.TWO.size :], 1)
         value = self._fs.find_xattr(request.node, name)
-        return None if value is None else _sized(value, fuse.TWO.unpack_from(request.data)[0])
+        if value is None:
+            return None
+        return _sized(value, fuse.TWO.unpack_from(request.data)[0]) if value else _NO_ATTRIBUTE
 
     # ------------------------------------------------------------------------------------------------ answers
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from dfslib.model import Attr, InodeId, is_in_snapshot
+from dfslib.model import Attr, Entry, InodeId, is_in_snapshot
 from dfslib.vfs.cache.dentries import Name
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.wire.session import Content, Level, Recall
@@ -171,13 +171,20 @@ class LeaseTable:
         if not self.changing_names.since(epoch):
             self.learn_own_name(name, ino, epoch)
 
+    def learn_entries(self, directory: InodeId, entries: Iterable[Entry], epoch: int) -> None:
+        """Like `learn_name`, for a page of a listing."""
+        if not self.changing_names.since(epoch) and self._covers_entries(directory, epoch):
+            for entry in entries:
+                if self._name_lost <= epoch or not self.name_has_changed((directory, entry.name), epoch):
+                    self.cache.enter(directory, entry.name, None if is_in_snapshot(entry.attr.ino) else entry.attr.ino)
+
     def learn_own_name(self, name: Name, ino: InodeId | None, epoch: int) -> None:
         """Like `learn_name`, for a name that this mount has created or removed."""
         if self._covers_entries(name[0], epoch) and not self.name_has_changed(name, epoch):
             self.cache.enter(*name, None if ino is None or is_in_snapshot(ino) else ino)
 
     def learn_listing(self, directory: InodeId, names: Collection[bytes], epoch: int) -> None:
-        """Record that these are all names of the directory. Each must have been passed to `learn_name`."""
+        """Record that these are all names of the directory. Each must have been learned before."""
         if self._covers_entries(directory, epoch) and self._name_lost <= epoch and not self.changing_names.since(epoch):
             self.cache.listed(directory, names)
 

@@ -267,8 +267,8 @@ class Lookups:
         found = []
         for entry in answer.entries:
             found.append(Entry(entry.name, self._accept(entry.attr, epoch)))
-            self._leases.learn_name((directory, entry.name), entry.attr.ino, epoch)
             self.given(directory, entry.name, entry.attr.ino, epoch)
+        self._leases.learn_entries(directory, answer.entries, epoch)
         self._note_listing(directory, after, answer, _Listing(epoch))
         return found, answer.more
 
@@ -316,7 +316,7 @@ class Lookups:
         assert isinstance(answer, wire.Entries)
         for entry in answer.entries:
             self._learn(entry.attr, epoch, answer.files.get(entry.attr.ino))
-            self._leases.learn_name((directory, entry.name), entry.attr.ino, epoch)
+        self._leases.learn_entries(directory, answer.entries, epoch)
         return answer
 
     async def getattr(self, caller: Caller, ino: InodeId) -> Attr:

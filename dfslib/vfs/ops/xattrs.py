@@ -42,7 +42,7 @@ class Xattrs:
             require_supported(name)
             return None
         if (attr := self._lookups.find_attr(ino)) is not None:
-            return _value(attr, name)
+            return permission_xattr(attr, name)
         # The kernel asks before a write, which must not wait even if other hosts keep changing the file. The namenode
         # drops capabilities with the write anyway, and a file that is open for writing cannot be executed.
         if (
@@ -50,7 +50,7 @@ class Xattrs:
             and (attr := self._files.attr_while_writable(ino)) is not None
             and not attr.capability
         ):
-            raise NoAttribute
+            return b""
         return None
 
     async def get(self, caller: Caller, ino: InodeId, name: bytes) -> bytes:

@@ -300,20 +300,18 @@ class LeasedKeys:
         done = operation_of(request, ino).run(txn, now_ns)
         self._apply(txn.writes)
         if isinstance(request, wire.Rename):
-            for moved in (ino, self.find(request.parent, request.name)):  # an exchange moves two
-                if moved is not None and moved in self._names:
-                    self._place(self.attr(moved))
-            if request.parent != request.new_parent:
-                self._moved(ino, request.new_parent)
-                if (other := self.find(request.parent, request.name)) is not None:
-                    self._moved(other, request.parent)
+            self._moved(ino, request.parent, request.new_parent)
+            if request.exchange and (other := self.find(request.parent, request.name)) is not None:
+                self._moved(other, request.new_parent, request.parent)
         elif isinstance(request, wire.Link) and self._private[ino] != request.parent:
             self._private[ino] = wire.NOTHING
         return done.attr
 
-    def _moved(self, ino: InodeId, directory: InodeId) -> None:
-        if ino in self._private:
-            self._private[ino] = directory if self.attr(ino).nlink == 1 else wire.NOTHING
+    def _moved(self, ino: InodeId, source: InodeId, target: InodeId) -> None:
+        if ino in self._names:
+            self._place(self.attr(ino))
+        if ino in self._private and source != target:
+            self._private[ino] = target if self.attr(ino).nlink == 1 else wire.NOTHING
 
     def lost_name(self, ino: InodeId) -> None:
         """Drop a file that lost a name in `run`, unless it is private: it was cached only for that name."""

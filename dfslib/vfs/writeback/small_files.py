@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 from dfslib.model import Attr, BlockId, Extent, InodeId
 from dfslib.wire.session import Content, Piece
 
-_FILE_BYTES_MAX: Final = 16 << 10
+_FILE_BYTES_MAX: Final = 128 << 10
+"""Most source files and objects that a build reads back are smaller. Each write copies the whole content."""
 _BYTES_MAX: Final = 16 << 20
 _PLACEHOLDER: Final = BlockId(0)
 """A placeholder for the block in which the namenode will store the bytes."""
