@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from random import Random
 
-from dfslib.errors import DfsError, Exported, InvalidArgument, NoAttribute, NotSupported, Stale
+from dfslib.errors import DfsError, Exported, InvalidArgument, NotSupported, Stale
 from dfslib.model import Attr, Buffer, FileType, InodeId
 from dfslib.mount.exports.files import ExportedFiles
 from dfslib.mount.exports.places import ExportedInode, is_exported
