@@ -49,6 +49,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--mount-process", help=argparse.SUPPRESS)
     parser.add_argument("--in-agent", action="store_true", help=argparse.SUPPRESS)  # stdin is the socket
+    parser.add_argument("--check", action="store_true", help="only check the options")
     parser.add_argument("-o", dest="options", metavar="OPTION,...", action="append", default=[], help="mount options")
 
 
@@ -75,6 +76,8 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     command = [*command_of("dfs"), "--url", invocation.url, "volume-plugin", "--folder", str(folder.path), *options]
     command += ["--engine", str(engine_socket), "--mount-process"]
     cluster = Cluster(defaults.url, defaults.token, _definitions(args.definitions))
+    if args.check:
+        return
     listener = None
     if args.in_agent:
         import socket

@@ -52,6 +52,7 @@ class _HostConfig(msgspec.Struct, rename="pascal"):
 
 class _State(msgspec.Struct, rename="pascal"):
     status: str
+    finished_at: str
     error: str = ""
 
 
@@ -71,6 +72,8 @@ class Stranded:
         self._causes = (f"Mount: {UNAVAILABLE}", f"volume plugin {driver}:", f"/{driver}.sock")
         """Our own error, and Docker's for a plugin whose socket is missing or dead."""
         self._searches = 0
+        self._given_up: dict[str, _State] = {}
+        """Containers that have failed for another reason since. Docker keeps the old error if it refuses at once."""
 
     def suspect(self) -> None:
         """Search soon, and once more after Docker has recorded the error: an engine has started, or a Mount failed."""
@@ -84,6 +87,7 @@ class Stranded:
         try:
             listed = await get_json(self._socket, f"/containers/json?{_EXITED}", list[_Listed]) or []
             ours = [one.id for one in listed if any(mount.driver == self._driver for mount in one.mounts or ())]
+            self._given_up = {container: state for container, state in self._given_up.items() if container in ours}
             for result in await asyncio.gather(*map(self._start_if_stranded, ours), return_exceptions=True):
                 if result is not None:
                     raise result
@@ -96,11 +100,17 @@ class Stranded:
         found = await get_json(self._socket, f"/containers/{container}/json", _Container)
         if found is None or found.state.status != "exited" or found.host_config.restart_policy.name in ("", "no"):
             return
-        if not any(cause in found.state.error for cause in self._causes):
+        if not self._is_cause(found.state.error) or self._given_up.get(container) == found.state:
             return
         name = found.name.removeprefix("/")
         status, body = await call_engine(self._socket, "POST", f"/containers/{container}/start", _START_S)
         if status == HTTPStatus.NO_CONTENT:
             log.info(event("started a container that had failed for lack of DFS", container=name))
         elif status >= HTTPStatus.BAD_REQUEST:
-            log.warning(event("cannot start a container", container=name, reason=body.decode(errors="replace").strip()))
+            reason = body.decode(errors="replace").strip()
+            log.warning(event("cannot start a container", container=name, reason=reason))
+            if not self._is_cause(reason):
+                self._given_up[container] = found.state
+
+    def _is_cause(self, error: str) -> bool:
+        return any(cause in error for cause in self._causes)

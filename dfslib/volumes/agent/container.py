@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import subprocess
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -11,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from docker import DockerClient
 from docker.types import LogConfig, Mount
 
-from dfslib.errors import Exists
+from dfslib.errors import Exists, InvalidArgument
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.logs import event
@@ -56,6 +57,15 @@ def define(driver: str, task: Task, server: Server, addresses: Addresses, option
     return Definition(f"{driver}-agent-{digest.hexdigest()}", driver, task, arguments, env, binds, server.ca)
 
 
+def check_options(options: str | None) -> None:
+    """Raise InvalidArgument if the plugin cannot start, before its container takes the socket from one that works."""
+    command = [*command_of("dfs"), "volume-plugin", "--check", *([f"-o{options}"] if options else [])]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        reason = done.stderr.strip().rpartition("\n")[2]
+        raise InvalidArgument(f"the volume plugin cannot start; check VOLUME_OPTIONS: {reason}")
+
+
 def start(engine: DockerClient, wanted: Definition, disk: Disk) -> bool:
     """Make a container the current one, and start it if necessary. Return whether it was running already.
 
@@ -77,6 +87,9 @@ def start(engine: DockerClient, wanted: Definition, disk: Disk) -> bool:
     if state in (None, "created", "exited"):
         engine.api.start(wanted.name)
         log.info(event("started the agent's container", container=wanted.name, image=wanted.task.image))
+    for agent in agents:  # one that was stopped by hand cannot remove itself
+        if f"/{wanted.name}" not in agent["Names"] and agent["State"] in ("created", "exited"):
+            engine.api.remove_container(agent["Id"])
     return state == "running"
 
 

@@ -58,6 +58,7 @@ class AgentNode:
     async def run_while_serving(self) -> None:
         """Check the host until cancelled. Raises DfsError or OSError if the service is set up wrongly."""
         ports = self._ports
+        await asyncio.to_thread(container.check_options, self._settings["DFS_AGENT_OPTIONS"])
         async with contextlib.AsyncExitStack() as stack:
             opening = partial(Volume.open, layout.IDENTITY, ports.chance, ports.disk, kind=ServerKind.AGENT)
             identity = stack.enter_context(contextlib.closing(await asyncio.to_thread(opening)))
@@ -112,7 +113,8 @@ class _Host:
         except ForeignVolume as error:
             advice = f"To use this cluster, remove the stack and this host's volume {self._task.state_volume}"
             raise ForeignVolume(f"{error}. {advice}") from error
-        addresses = published_addresses(server, settings["DFS_AGENT_PORTS"], info["Swarm"])
+        swarm = info["Swarm"] if self._task.is_in_swarm else None
+        addresses = published_addresses(server, settings["DFS_AGENT_PORTS"], swarm)
         wanted = container.define(driver, self._task, server, addresses, settings["DFS_AGENT_OPTIONS"])
         if not await asyncio.to_thread(container.start, engine, wanted, self._ports.disk):
             raise Unavailable(f"the container {wanted.name} is starting; if that persists, see its log")

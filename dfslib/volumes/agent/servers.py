@@ -39,6 +39,11 @@ class Task(NamedTuple):
     state_volume: str
     engine_socket: str
 
+    @property
+    def is_in_swarm(self) -> bool:
+        """False under Compose."""
+        return self.stack.startswith(STACK_LABELS[0])
+
 
 class Server(NamedTuple):
     """What a server of the stack on this host knows.
@@ -111,14 +116,15 @@ def _copy(container: Container, env: dict[str, str]) -> Server:
     )
 
 
-def published_addresses(server: Server, ports: Mapping[str, int], swarm: Mapping[str, Any]) -> Addresses:
+def published_addresses(server: Server, ports: Mapping[str, int], swarm: Mapping[str, Any] | None) -> Addresses:
     """Return the addresses of the stack's published ports. Raises InvalidArgument, Unavailable.
 
-    `ports` has the published port of each service, and `swarm` is that section of `docker info`. The routing mesh is
-    entered on this host, so that volumes depend on no other. Without it, a namenode may be on any manager.
+    `ports` has the published port of each service, and `swarm` is that section of `docker info`, or None under Compose.
+    The routing mesh is entered on this host, so that volumes depend on no other. Without it, a namenode may be on any
+    manager.
     """
     hosts = [_THIS_HOST]
-    if not server.uses_mesh and swarm.get("LocalNodeState") != "inactive":
+    if not server.uses_mesh and swarm is not None:
         hosts = sorted(one["Addr"].rpartition(":")[0] for one in swarm.get("RemoteManagers") or ())
         if not hosts:
             raise Unavailable("the Docker engine does not know the swarm's managers yet")

@@ -28,6 +28,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from dfslib.errors import Unavailable
+from dfslib.runtime.backoff import crash_delay_s
 from dfslib.runtime.checkout import command_of
 from dfslib.runtime.logs import configure_logging, event
 from dfslib.runtime.system import CLOCK, DISK
@@ -63,6 +64,9 @@ class _Plugin:
         self._listener: socket.socket | None = None
         self._inode = 0
         self._pid: int | None = None
+        self._delay_s = 0.0
+        self._start_s = float("-inf")
+        """When the process was started, or may be started again after a crash."""
 
     @property
     def has_socket(self) -> bool:
@@ -75,7 +79,8 @@ class _Plugin:
         if not self.has_socket:
             self.stop()
             self._listen()
-        if self._pid is None and self._listener is not None:
+        if self._pid is None and self._listener is not None and CLOCK.monotonic_s() >= self._start_s:
+            self._start_s = CLOCK.monotonic_s()
             actions = [(os.POSIX_SPAWN_DUP2, self._listener.fileno(), 0)]
             self._pid = os.posix_spawn(self._command[0], self._command, os.environ, file_actions=actions)
 
@@ -114,7 +119,8 @@ class _Plugin:
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if ended[0] == self._pid:
                     log.error(event("the volume plugin has exited", status=os.waitstatus_to_exitcode(ended[1])))
-                    self._pid = None
+                    self._delay_s = crash_delay_s(self._delay_s, CLOCK.monotonic_s() - self._start_s)
+                    self._pid, self._start_s = None, CLOCK.monotonic_s() + self._delay_s
         except ChildProcessError:
             return False
         return True

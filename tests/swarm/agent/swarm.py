@@ -69,6 +69,10 @@ class SwarmHost(Host):
                 found += [pid] if b"--mount-process" in Path(f"/proc/{pid}/cmdline").read_bytes() else []
         return found
 
+    def kill_container(self, name: str) -> None:
+        """Kill all of a container's processes, without asking the engine."""
+        (self._cgroup / "docker" / self.docker("inspect", "--format", "{{.Id}}", name) / "cgroup.kill").write_text("1")
+
     def state(self, container: str) -> dict:
         return json.loads(self.docker("inspect", "--format", "{{json .State}}", container))
 

@@ -79,7 +79,12 @@ def test_everything_returns_after_a_power_cut_of_all_hosts(make_swarm, capsys):
     times = {database.name: wait_restarted(database, began_s) for database in databases}
     show(capsys, "power cut", engines=engines_s, **times)
     wait_until(lambda: all(manager.state(one)["Running"] for one in returning), "the containers run", SLOW_S, 1)
-    wait_until(lambda: str(needed) in manager.state("broken")["Error"], "the broken one has failed", SLOW_S, 1)
+    (agent,) = manager.agents()
+
+    def has_failed():
+        return str(needed) in manager.state("broken")["Error"] + manager.attempt("logs", agent).stderr
+
+    wait_until(has_failed, "the broken one has failed for its own reason", SLOW_S, 1)
     for host in swarm.hosts:
         assert "Unable to locate plugin" not in host.log("dockerd")  # each costs a starting engine 15 s
 
@@ -87,7 +92,7 @@ def test_everything_returns_after_a_power_cut_of_all_hosts(make_swarm, capsys):
     swarm.wait_settled()
     stop_and_check(swarm, worker, databases)
     assert [manager.state(one)["Status"] for one in staying] == ["exited"] * len(staying)
-    assert manager.volumes("local") == sorted(["dfs-local", "dfs_agent", "dfs_data", "dfs_name", "dfs_s3"])
+    assert sorted(manager.volumes("local")) == ["dfs-local", "dfs_agent", "dfs_data", "dfs_name", "dfs_s3"]
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=lambda number: number.name)
@@ -134,12 +139,16 @@ def test_containers_serve_again_after_their_mount_is_killed(victim, make_swarm, 
     swarm.deploy()
     databases = start_databases(swarm, host)
     (agent,) = host.agents()
+    host.docker("volume", "create", "--driver", "dfs", "idle")
+    idle = [host.hold("idle", *options) for options in (["--restart", "no"], ["--restart", "on-failure"], ["--rm"])]
 
     began_s = time.time()
     if victim == "mount process":
         (pid,) = host.mount_processes(agent)
         os.kill(pid, signal.SIGKILL)
     else:
-        host.docker("kill", agent)
+        host.kill_container(agent)
     show(capsys, f"killed {victim}", **{one.name: wait_restarted(one, began_s) for one in databases})
+    for container in idle:
+        wait_until(lambda: host.attempt("exec", container, "touch", "/data/f").returncode == 0, "it writes", pause_s=1)  # noqa: B023
     stop_and_check(swarm, host, databases)
