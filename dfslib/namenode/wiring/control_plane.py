@@ -76,7 +76,9 @@ class ControlPlane:
             *self.exporters.routes(),
             *GatewayRoutes(acceptance, monitor.services).routes(),
             host_route(engine, monitor.services),
-            *AgentRoutes(engine, acceptance, settings["DFS_AGENT_SCOPE"], context.ports.chance).routes(),
+            *AgentRoutes(
+                engine, acceptance, monitor.services, settings["DFS_AGENT_SCOPE"], context.ports.chance
+            ).routes(),
             *backups.routes(),
             reader_route(trust, clients, engine),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),

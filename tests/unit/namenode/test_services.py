@@ -66,6 +66,13 @@ def test_outage_of_the_namenode_is_not_silence(namenode, restarts):
     assert namenode.missing() == ["Node1"]
 
 
+def test_expected_service_that_never_starts_is_missing(namenode):
+    for _ in range(4):
+        asyncio.run(namenode.services.expect(OTHER_HOST))
+        namenode.run(10, HOST, A, B)
+    assert namenode.missing() == ["node2"]
+
+
 def test_clean_stop_leaves_nothing(namenode):
     for service in (HOST, A, B, C):
         asyncio.run(namenode.services.heartbeat(service, is_leaving=True))

@@ -15,6 +15,7 @@ from aiohttp import web
 from dfslib.errors import Unproven
 from dfslib.model import NodeId, Rights, ServerKind
 from dfslib.namenode.access.app import insert_token
+from dfslib.namenode.cluster.health.services import Service, Services
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest, signed_handler
 from dfslib.namenode.cluster.membership.trust import Signed
@@ -26,6 +27,7 @@ from dfslib.tree.tokens import TokenRecord, delete_tokens_of, find_token
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import messages, routes
 from dfslib.wire.agents import AgentAnswer, AgentRequest
+from dfslib.wire.services import AGENT
 from dfslib.wire.versions import require_protocol
 
 log = logging.getLogger("dfs.agents")
@@ -35,11 +37,17 @@ class AgentRoutes:
     """`scope` holds the components of the directory that the agents' tokens may write."""
 
     def __init__(
-        self, engine: MetadataEngine, acceptance: Acceptance, scope: tuple[bytes, ...], chance: Random
+        self,
+        engine: MetadataEngine,
+        acceptance: Acceptance,
+        services: Services,
+        scope: tuple[bytes, ...],
+        chance: Random,
     ) -> None:
         self._engine = engine
         self._acceptance = acceptance
         self._trust = acceptance.trust
+        self._services = services
         self._scope = scope
         self._chance = chance
 
@@ -54,6 +62,7 @@ class AgentRoutes:
         self._acceptance.require(by, signed.request.remote or "")
         if await self._acceptance.admit(by):
             log.info(event("volume agent admitted", node=by.node, host=message.host))
+        await self._services.expect(Service(AGENT, message.host, message.host, ""))  # its plugin may fail to start
         token = ""
         if not self._engine.read(partial(self._has_token, message)):
             token, record = await self._engine.transact(partial(change_tree, partial(self._replace_token, message)))

@@ -24,9 +24,8 @@ from dfslib.wire.volumes import DEFINITIONS
 
 def host_route(engine: MetadataReader, services: Services) -> web.RouteDef:
     async def heartbeat(request: web.Request) -> web.Response:
-        # Unknown parameters are ignored, because the plugin may be of a later release.
-        known = allowed("POST", routes.CLUSTER_HOST).union(request.query)
-        params, who = Params(request.rel_url.raw_query_string, known), principal_of(request)
+        params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_HOST))
+        who = principal_of(request)
         require_writing(who)
         if not engine.read(partial(covers_definitions, who=who, definitions=DEFINITIONS)):  # or any tenant could alarm
             raise AccessDenied(f"the cluster monitors only hosts whose token may write {DEFINITIONS}")

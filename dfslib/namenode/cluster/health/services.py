@@ -83,6 +83,11 @@ class Services:
         if is_new:
             self._arrived_s[service.key] = now_s
 
+    async def expect(self, service: Service) -> None:
+        """Record a service that should run, unless it is known. It is missing unless its own heartbeats follow."""
+        if self._engine.read(lambda txn: txn.get(service.key)) is None:
+            await self.heartbeat(service, is_leaving=False)
+
     async def forget(self, wanted: str) -> bool:
         """Remove a missing service, given its host name or a prefix of its id. Return False if there is no such one.
 
