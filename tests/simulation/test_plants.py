@@ -38,11 +38,11 @@ _STARTS = {
     "rebuilt-directory": ("orders", 1),
     "second-clone": ("any", 1),
     "second-sync": ("failed_syncs", 19),
-    "stale-backup": ("restores", 14),
+    "stale-backup": ("restores", 16),
     "stale-leader": ("group", 8),
     "unchecked-reads": ("any", 53),
     "unclaimed-locks": ("locks", 4),
-    "unfollowed-log": ("restores", 8),
+    "unfollowed-log": ("restores", 24),
     "untold-commits": ("watchers", 4),
 }
 """The trial and the seed that last found each plant. The search starts there, and goes on if the code has changed."""
