@@ -47,8 +47,8 @@ def test_no_older_view_is_lent_after_a_reader_has_seen_a_flush(engine, monkeypat
         if not seen:
             old, other = views.take(), views.take()
             seen.append(engine.read(get))
-            views.give_back(other)
-            views.give_back(old)
+            views.release(other)
+            views.release(old)
             seen.append(engine.read(get))
         retire(views)
 

@@ -122,7 +122,7 @@ class Applier:
                 self.file.require_untouched()  # another program may have written during the read
             return result
         finally:
-            self.views.give_back(view)
+            self.views.release(view)
 
     def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
         """Like `read`, but with an undo log instead of one LMDB snapshot (undo.py)."""
@@ -146,7 +146,7 @@ class Applier:
             fill(draft)
             return draft
         finally:
-            self.views.give_back(view)
+            self.views.release(view)
 
     def require_head(self) -> None:
         """Raise DamagedMetadata unless the file, read again, still ends with the last commit written."""

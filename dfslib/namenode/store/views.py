@@ -66,7 +66,7 @@ class Views:
         self._is_awaited = self._is_closed = False
 
     def take(self) -> View:
-        """Return a view of the last commit, for `give_back`. Raises as `LmdbTxn`, and Unavailable after `close`."""
+        """Return a view of the last commit, for `release`. Raises as `LmdbTxn`, and Unavailable after `close`."""
         with self._lock:
             if self._is_closed:
                 raise Unavailable(_STOPPING)
@@ -86,7 +86,7 @@ class Views:
         view.generation = self._generation
         return view
 
-    def give_back(self, view: View) -> None:
+    def release(self, view: View) -> None:
         with self._lock:
             if view.generation == self._generation and len(self._idle) < _IDLE_MAX:
                 self._idle.append(view)
