@@ -31,12 +31,12 @@ def find_node(status: ClusterStatus, wanted: str) -> DatanodeInfo | None:
     return found[0] if len(found) == 1 else None
 
 
-def confirm_node_id(invocation: Invocation, wanted: str) -> str:
+def confirm_node_id(invocation: Invocation, wanted: str, status: ClusterStatus | None = None) -> str:
     """Return `wanted`, or the full datanode id after the user confirms a prefix short enough to be a typo.
 
     Raises UsageError if the user declines or there is no terminal.
     """
-    node = None if len(wanted) >= _SHORT_ID_LENGTH else find_node(invocation.namenode.status(), wanted)
+    node = None if len(wanted) >= _SHORT_ID_LENGTH else find_node(status or invocation.namenode.status(), wanted)
     if node is None or node.id == wanted:
         return wanted
     if not sys.stdin.isatty():

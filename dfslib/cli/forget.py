@@ -19,7 +19,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     status = invocation.namenode.status()
     is_host = any(one.id.lower() == args.node.strip().lower() for one in status.services)
-    wanted = args.node if is_host else confirm_node_id(invocation, args.node)
+    wanted = args.node if is_host else confirm_node_id(invocation, args.node, status)
     node = None if is_host else find_node(status, wanted)
     invocation.namenode.forget(node.id if node else wanted)
     invocation.line(f"{node.id[:8]} ({node.url}): forgotten" if node else f"{wanted}: forgotten")

@@ -42,7 +42,8 @@ def lines(status: UpgradeStatus) -> list[str]:
     for mount in status.mounts:
         state = "connected" if mount.connected else "disconnected"
         rows.append([on_one_line(f"mount {mount.name}"), mount.version or _UNKNOWN, state])
-    old = [row for row in rows[1:] if row[1] != _UNKNOWN and _numbers(row[1]) < _numbers(status.version)]
+    accepted = [row for row in rows[1:] if row[1] != _UNKNOWN and row[2] != "refused"]
+    old = [row for row in accepted if _numbers(row[1]) < _numbers(status.version)]
     for row in old:
         row[2] += ", old"
     notes = [f"{len(old)} of {len(rows) - 1} run old code; a mount does until it is mounted again"] if old else []

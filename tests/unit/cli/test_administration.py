@@ -329,6 +329,14 @@ def test_upgrade_status_shows_who_runs_which_version(run, script):
     assert (found["level"], found["nodes"][0]["id"], found["mounts"][0]["version"]) == (7, NODE, "2.0")
 
 
+def test_upgrade_status_marks_only_earlier_releases_as_old(run, script):
+    mounts = [UpgradeMountBody("host:/mnt", True, version) for version in ("0.9.0", "0.10.0", "0.11.0", "")]
+    script(UpgradeBody(7, 7, "0.10.0", [], mounts))
+    *rows, note = run("upgrade", "status").out.splitlines()[2:]
+    assert [row.endswith("old") for row in rows] == [True, False, False, False]
+    assert note.startswith("1 of 4 run old code")
+
+
 def test_status_of_a_namenode_that_waits_claims_nothing_of_a_cluster(run: Run, script: Script) -> None:
     waiting = MetadataBody("waiting", "1 new datanode came, others may be on their way")
     script(structs.replace(body(), cluster_id="", metadata=waiting))
