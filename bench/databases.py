@@ -71,7 +71,7 @@ def main() -> None:
     local, on_volume = (map(statistics.median, zip(*rounds, strict=True)) for rounds in figures.values())
     print("| per second | the local disk | a volume | ratio |\n|---|---|---|---|")
     for row, base, rate in zip(_ROWS, local, on_volume, strict=True):
-        print(f"| {row} | {base:,.1f} | {rate:,.1f} | {rate / base:.2f} |")
+        print(f"| {row} | {base:,.2f} | {rate:,.2f} | {rate / base:.2f} |")
 
 
 if __name__ == "__main__":

@@ -653,9 +653,10 @@ class VFS:
         self._leases.changes += 1
         opened = self._files.get(handle)
         store = partial(self._reserve.write, caller, handle, offset, data)
-        if self._quotas.applies_to(opened.file):
+        position = None if append else offset
+        if self._quotas.applies_to(opened.file, position, len(data)):
             by_kernel = caller.pid == KERNEL_PID
-            async with self._quotas.reserving(opened.file, None if append else offset, len(data), by_kernel=by_kernel):
+            async with self._quotas.reserving(opened.file, position, len(data), by_kernel=by_kernel):
                 count = await store(append=append, kill_privileges=kill_privileges)
         else:
             count = await store(append=append, kill_privileges=kill_privileges)

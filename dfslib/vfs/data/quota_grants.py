@@ -49,9 +49,9 @@ class QuotaGrants:
         self._shares.epoch += 1
         self._doubted = set(self._files.inodes)
 
-    def applies_to(self, file: File) -> bool:
-        """Return whether a write to the file needs `reserving`."""
-        return bool(file.attr.project) or file.ino in self._doubted
+    def applies_to(self, file: File, offset: int | None, size: int) -> bool:
+        """Return whether a write needs `reserving`. An overwrite, as of a database's page, adds nothing."""
+        return file.ino in self._doubted or bool(file.attr.project and _growth_bound(file, offset, size))
 
     @asynccontextmanager
     async def reserving(self, file: File, offset: int | None, size: int, *, by_kernel: bool) -> AsyncIterator[None]:
