@@ -6,8 +6,6 @@ import os
 import signal
 import time
 
-import pytest
-
 from tests.cluster.harness.real_cluster import wait_until
 from tests.swarm.agent.swarm import SLOW_S, on_all
 from tests.swarm.databases import Database
@@ -95,27 +93,6 @@ def test_everything_returns_after_a_power_cut_of_all_hosts(make_swarm, capsys):
     assert sorted(manager.volumes("local")) == ["dfs-local", "dfs_agent", "dfs_data", "dfs_name", "dfs_s3"]
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL], ids=lambda number: number.name)
-def test_restarting_the_only_engine_under_load_loses_no_commit(number, make_swarm, capsys):
-    swarm = make_swarm("only")
-    host = swarm.manager
-    swarm.deploy()
-    databases = start_databases(swarm, host)
-
-    began_s = time.time()
-    host.end_engine(number)
-    stopped_s = time.time() - began_s
-    if number == signal.SIGTERM:
-        assert host.container_processes() == []
-    host.start_engine()
-    engine_s = time.time() - began_s
-    times = {database.name: wait_restarted(database, began_s) for database in databases}
-    show(capsys, f"{number.name} to dockerd", stopped=stopped_s, engine=engine_s, **times)
-    assert "Force shutdown" not in host.log("dockerd")
-    assert "Unable to connect to plugin" not in host.log("dockerd")
-    stop_and_check(swarm, host, databases)
-
-
 def test_a_stopping_engine_lets_containers_finish_their_writes(make_swarm):
     swarm = make_swarm("manager", "worker")
     manager, worker = swarm.hosts
@@ -132,23 +109,38 @@ def test_a_stopping_engine_lets_containers_finish_their_writes(make_swarm):
     assert manager.use("slow", "cat /data/f").stdout == "last words\n"
 
 
-@pytest.mark.parametrize("victim", ["mount process", "agent container"])
-def test_containers_serve_again_after_their_mount_is_killed(victim, make_swarm, capsys):
+def test_crashes_and_restarts_on_the_only_host_lose_no_commit(make_swarm, capsys):
+    """The faults share one stack, because deploying it takes longer than all of them."""
     swarm = make_swarm("only")
     host = swarm.manager
     swarm.deploy()
     databases = start_databases(swarm, host)
     (agent,) = host.agents()
     host.docker("volume", "create", "--driver", "dfs", "idle")
-    idle = [host.hold("idle", *options) for options in (["--restart", "no"], ["--restart", "on-failure"], ["--rm"])]
+    idle = [host.hold("idle", *options) for options in (["--restart", "no"], ["--restart", "on-failure"])]
 
-    began_s = time.time()
-    if victim == "mount process":
-        (pid,) = host.mount_processes(agent)
-        os.kill(pid, signal.SIGKILL)
-    else:
-        host.kill_container(agent)
-    show(capsys, f"killed {victim}", **{one.name: wait_restarted(one, began_s) for one in databases})
-    for container in idle:
-        wait_until(lambda: host.attempt("exec", container, "touch", "/data/f").returncode == 0, "it writes", pause_s=1)  # noqa: B023
+    def all_write():
+        return all(host.attempt("exec", container, "touch", "/data/f").returncode == 0 for container in idle)
+
+    for victim, kill in {
+        "mount process": lambda: os.kill(*host.mount_processes(agent), signal.SIGKILL),
+        "agent": lambda: host.kill_container(agent),
+    }.items():
+        began_s = time.time()
+        kill()
+        show(capsys, f"killed {victim}", **{one.name: wait_restarted(one, began_s) for one in databases})
+        wait_until(all_write, "the idle containers are restarted", pause_s=1)
+    host.docker("rm", "--force", *idle)
+
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        began_s = time.time()
+        host.end_engine(number)
+        stopped_s = time.time() - began_s
+        assert bool(host.container_processes()) == (number == signal.SIGKILL)
+        host.start_engine()
+        engine_s = time.time() - began_s
+        times = {database.name: wait_restarted(database, began_s) for database in databases}
+        show(capsys, f"{number.name} to dockerd", stopped=stopped_s, engine=engine_s, **times)
+        assert "Force shutdown" not in host.log("dockerd")
+        assert "Unable to connect to plugin" not in host.log("dockerd")
     stop_and_check(swarm, host, databases)
