@@ -175,7 +175,7 @@ def _read_essentials(folder: Path) -> Verdict:
                 return Verdict("", record.cluster_id, None, txn.number)
             if record is not None and restoring is None:
                 records.get_directory(txn, ROOT)
-            for prefix in (keys.NODES, keys.SESSIONS, keys.REQUEST_TIMES):
+            for prefix in (keys.NODES, keys.SESSIONS, keys.REQUEST_TIMES, keys.RESULT_SLOTS):
                 for _ in txn.scan(prefix, prefix_end(prefix)):
                     pass
             if restoring is not None:

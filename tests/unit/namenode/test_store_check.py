@@ -17,7 +17,7 @@ from dfslib.namenode.store import checkpoint_format as files
 from dfslib.namenode.store.checkpoint_format import Header, name_of, read_records
 from dfslib.namenode.store.environment import DATA, LOCKS
 from dfslib.namenode.store.lmdb_txn import LmdbTxn
-from dfslib.namenode.store.store_check import check_store
+from dfslib.namenode.store.store_check import check_store, quick_check
 from dfslib.runtime.system import DISK
 from dfslib.tree import keys, records
 from dfslib.tree.records import RestoringRecord, Totals
@@ -66,6 +66,17 @@ def test_a_good_store_is_right(good: Path) -> None:
     assert (verdict.damage, verdict.cluster_id, verdict.faults) == ("", CLUSTER, ())
     assert verdict.is_summed
     assert verdict.keys > FILES
+
+
+def test_quick_check_finds_damage_in_a_session_s_stored_result(tmp_path: Path) -> None:
+    make_store(tmp_path, 1)
+    engine = open_store(tmp_path)
+    results = {keys.result_slot("s", slot): b"result %d" % slot for slot in range(3)}
+    asyncio.run(engine.transact(lambda txn: txn.write_all(results)))
+    engine.close()
+    assert quick_check(tmp_path).damage == ""
+    (tmp_path / DATA).write_bytes((tmp_path / DATA).read_bytes().replace(b"result 1", b"result 7"))
+    assert "is not what was written" in quick_check(tmp_path).damage
 
 
 @pytest.mark.slow
