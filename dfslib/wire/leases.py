@@ -17,6 +17,9 @@ Inode = Annotated[InodeId, msgspec.Meta(ge=0)]
 """An inode number from a mount, limited to what fits in a metadata key. msgpack has no integers above 64 bits."""
 ALL_OF_THEM: Final = InodeId(0)
 """In a `Release`, stands for all exclusive leases of the session."""
+LEASE_S: Final = 1.0
+"""For this long after a request that was answered, a mount may rely on its session and its read leases, and apply
+changes under its exclusive ones. A mount that hangs delays a change to what it has read for as long."""
 SNAPSHOT_LEASE_S: Final = 1.0
 """A mount may cache an inode of a snapshot for this long after it sent the request. Such a lease is never recalled."""
 

@@ -15,9 +15,10 @@ import pytest
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.sessions import lease_table
-from dfslib.namenode.sessions.lease_table import LEASE_S, Holder, Written
+from dfslib.namenode.sessions.lease_table import Holder, Written
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.cache.leases import LeaseTable
+from dfslib.wire.leases import LEASE_S
 from dfslib.wire.session import Content, Level, Recall
 
 DIRECTORY = InodeId(2)

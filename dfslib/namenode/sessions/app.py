@@ -27,7 +27,6 @@ from dfslib.namenode.access.admission import payer_of, principal_of
 from dfslib.namenode.access.limits import Limits
 from dfslib.namenode.cluster.identity import Cluster
 from dfslib.namenode.sessions.connection import Connection
-from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.namenode.sessions.locking.waits import UNLOCK
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.sessions.requests import Requests
@@ -44,6 +43,7 @@ from dfslib.tree.transactions.engine import Undecided
 from dfslib.wire import routes
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.api import allowed
+from dfslib.wire.leases import LEASE_S
 from dfslib.wire.objects import Caller, Found, Listing, Parts, Uploads
 from dfslib.wire.params import Params
 from dfslib.wire.session import (

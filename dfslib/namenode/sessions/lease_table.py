@@ -21,11 +21,8 @@ import msgspec
 from dfslib.model import InodeId, is_in_snapshot
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Change, Held, Leased
-from dfslib.wire.leases import SNAPSHOT_LEASE_S, Level, Recall
+from dfslib.wire.leases import LEASE_S, SNAPSHOT_LEASE_S, Level, Recall
 
-LEASE_S: Final = 1.0
-"""For this long after a request that was answered, a mount may rely on its read leases and apply changes under its
-exclusive ones. A mount that hangs delays a change to what it has read for as long."""
 LEASE_WAIT_S: Final = LEASE_S * 1.25
 """`LEASE_S` with a margin, because the clock of the mount may run slower than this one."""
 _SNAPSHOT_WAIT_S: Final = SNAPSHOT_LEASE_S * 1.25

@@ -50,6 +50,7 @@ from dfslib.runtime.shown_token import ShownToken, TokenSource
 from dfslib.runtime.tls import ClientTls
 from dfslib.server_urls import full_urls
 from dfslib.version import PROTOCOL_VERSION, VERSION
+from dfslib.wire.leases import LEASE_S
 from dfslib.wire.open_modes import Probe
 from dfslib.wire.quotas import QuotasChanged
 from dfslib.wire.session import (
@@ -219,7 +220,8 @@ class SessionClient:
         self.grace_s = 0.0
         """How long the namenode keeps the session of a disconnected mount."""
         self._lease_s = 0.0
-        self._lease_until_s = 0.0
+        self._renewed_s = -math.inf
+        """When the latest request was sent that the namenode has answered on this connection."""
         self._reader: asyncio.Task[None] | None = None
         self.writeback: Writeback | None = None
         """Applies operations locally if it can. None if metadata write-back is off."""
@@ -244,7 +246,12 @@ class SessionClient:
     @property
     def has_lease(self) -> bool:
         """Whether the leases are valid now, so the namenode would recall them before a change."""
-        return self._ready and self._since_boot_s() < self._lease_until_s
+        return self._ready and self._since_boot_s() < self._renewed_s + self._lease_s
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether the session cannot have ended, and so has its locks. This holds also if it gets no read leases."""
+        return self._ready and self._since_boot_s() < self._renewed_s + LEASE_S
 
     @property
     def is_hard(self) -> bool:
@@ -292,7 +299,7 @@ class SessionClient:
 
     def force_reconnect(self) -> None:
         """Force a reconnect, which invalidates all caches."""
-        self._lease_until_s = float("-inf")  # now, not when the closed connection is noticed
+        self._renewed_s = -math.inf  # now, not when the closed connection is noticed
         if self._reader is not None:
             self._reader.cancel()
 
@@ -461,7 +468,7 @@ class SessionClient:
         self._socket, self._cluster_id = socket, first.cluster_id
         self.read_only = first.rights is Rights.READ
         self.reserve, self.grace_s = first.reserve, first.grace_s
-        self._lease_s, self._lease_until_s = first.lease_s, 0.0
+        self._lease_s, self._renewed_s = first.lease_s, -math.inf
         self._unreachable_log_due_s.clear()
         if self._join is not None and first.volume is not None:
             self.volume, self._join = first.volume, replace(self._join, generation=first.volume.generation)
@@ -635,7 +642,7 @@ class SessionClient:
         pending.is_answered = True
         if pending.answer.done():
             return None
-        self._lease_until_s = max(self._lease_until_s, pending.sent_s + self._lease_s)
+        self._renewed_s = max(self._renewed_s, pending.sent_s)
         return pending.answer
 
     def _fail_what_was_sent(self) -> None:

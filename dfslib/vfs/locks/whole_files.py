@@ -69,7 +69,7 @@ class WholeFiles:
         whole = self.files.get(holder.ino)
         if whole is None or whole.grant is None or whole.holder != holder or whole.is_wanted.is_set():
             return False
-        if not self._session.has_lease or self._held.count(holder) >= _RANGES_MAX:
+        if not self._session.is_alive or self._held.count(holder) >= _RANGES_MAX:
             return False
         self._held.set(holder, lock._replace(receipt=whole.grant.receipt), whole.grant.generation)
         return True
@@ -98,7 +98,7 @@ class WholeFiles:
         """Stop answering calls for the file, and start to reduce its lock to the holder's real ones."""
         if (whole := self.files.get(ino)) is not None:
             whole.is_wanted.set()
-            if self._session.has_lease:  # otherwise its own holder has found it unusable
+            if self._session.is_alive:  # otherwise its own holder has found it unusable
                 self._note_contention(ino)
 
     async def until_returned(self, ino: InodeId) -> None:

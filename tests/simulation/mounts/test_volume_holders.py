@@ -33,10 +33,11 @@ LARGE = bytes(range(256)) * 8192
 class Host:
     """A hard mount of a volume, or of the whole tree."""
 
-    def __init__(self, scene, number, *, completes=True, volume="db"):
+    def __init__(self, scene, number, *, completes=True, volume="db", token=None):
         self._scene, self._world = scene, scene.world
         self.process = Process(f"host{number}", f"10.0.3.{number}")
-        self._options = Options(8 << 20, math.inf, completes=completes, volume=volume and JoinVolume(volume, "host"))
+        join = volume and JoinVolume(volume, "host")
+        self._options = Options(8 << 20, math.inf, completes=completes, volume=join, token=token)
         self._world.network.host_answers(self.process)
 
     async def join(self):

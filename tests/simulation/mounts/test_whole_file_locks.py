@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from asyncio import sleep
 
 import pytest
 
 from dfslib.errors import WouldBlock
+from dfslib.security.keys import ROOT_FILE, root_of
+from dfslib.security.tokens import operator_token
 from dfslib.vfs.filesystem import Lock, LockKind, LockOwner
 from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scenario import scenario
@@ -34,9 +37,17 @@ class Program:
             await self.lock(UNLOCK, 5)
 
 
-async def busy_and_other(scene):
+async def scoped_token(scene):
+    """Return a token like that of a stack's volume agent, which gets no read leases."""
+    root = root_of((scene.namenode.folder / "db" / ROOT_FILE).read_bytes().strip())
+    admin = f"Bearer {operator_token(root, time.time())}"
+    answer = await scene.call("POST", "/cluster/tokens?rights=rw&path=/volumes", Authorization=admin)
+    return answer.json()["token"]
+
+
+async def busy_and_other(scene, token=None):
     """Return a program on a volume that holds byte 0 shared and byte 1 alone, and one on a plain mount."""
-    host = await holder(scene)
+    host = await holder(scene, token=token)
     busy = Program(host, await host.run(host.create(b"db", b"")))
     plain = await Host(scene, 2, volume=None).join()
     attr = await plain.run(plain.vfs.lookup(caller(), host.root, b"db"))
@@ -92,3 +103,9 @@ async def test_only_the_real_locks_are_reclaimed_after_a_restart(scene):
     await require_only_real_locks(other)
     await busy.lock(UNLOCK, 1)
     await other.lock(WRITE, 1)
+
+
+@scenario(1)
+async def test_volume_with_a_scoped_token_answers_lock_calls(scene):
+    _, other = await busy_and_other(scene, await scoped_token(scene))
+    await require_only_real_locks(other)

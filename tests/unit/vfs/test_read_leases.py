@@ -19,10 +19,10 @@ from dfslib.mount.vfs import VFS
 from dfslib.namenode.blocks.moving import MOVING
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.sessions import lease_table
-from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import Txn
 from dfslib.vfs.filesystem import Caller, Handle
+from dfslib.wire.leases import LEASE_S
 from tests.cluster.harness.vfs_and_directory import OWNER, Silent
 from tests.deadline import DEADLINE_S
 from tests.unit.vfs.in_process import InProcess

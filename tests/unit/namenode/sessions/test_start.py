@@ -12,10 +12,10 @@ from typing import cast
 import aiohttp
 
 from dfslib.namenode.node import NameNode
-from dfslib.namenode.sessions.lease_table import LEASE_S
 from dfslib.runtime.serving import Node, serve_in_loop
 from dfslib.version import PROTOCOL_VERSION, VERSION
 from dfslib.wire import session as wire
+from dfslib.wire.leases import LEASE_S
 from tests.cluster.harness.real_cluster import free_ports
 from tests.deadline import DEADLINE_S
 
