@@ -14,6 +14,7 @@ from dfslib.errors import DfsError
 from dfslib.model import ROOT, InodeId, parse_block
 from dfslib.namenode.operations.queries import ReadDeferred
 from dfslib.namenode.sessions.session import Session
+from dfslib.namenode.sessions.writing import Writing
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.transfer.block_file import decode_footer
 from dfslib.tree.transactions.engine import ReadTxn
@@ -225,3 +226,60 @@ async def test_a_group_without_datanodes_takes_no_large_file(scene: Scene) -> No
     await scene.world.run(own.process, write(10))
     with pytest.raises(DfsError):
         await scene.world.run(own.process, write(500_000))
+
+
+async def write_each(scene: Scene, mount: Mount, directory: InodeId, sizes: Sequence[int], flags: int) -> None:
+    """Open the files that `copy` has made with `flags`, and append three bytes to each."""
+
+    async def work() -> None:
+        for size in sizes:
+            file = await mount.vfs.lookup(caller(), directory, b"%d" % size)
+            opened = await mount.vfs.open(caller(), file.ino, os.O_WRONLY | flags)
+            await mount.vfs.write(caller(), opened.handle, 0, b"new", append=True)
+            await mount.vfs.flush(opened.handle, LockOwner(1))
+            await mount.vfs.release(opened.handle)
+
+    await scene.world.run(mount.process, work())
+
+
+@scenario(2, DFS_GARBAGE_DELAY="1")
+async def test_snapshot_keeps_small_files_of_a_shared_block_that_are_rewritten_or_deleted(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+    await copy(scene, own, directory, sizes := range(10_000, 10_080))
+    assert (await scene.call("POST", "/snapshots/?name=before")).status < 300
+    rewritten, deleted, kept = sizes[:40], sizes[40:-1], sizes[-1:]
+    await write_each(scene, own, directory, rewritten, os.O_TRUNC)
+    for size in deleted:
+        await scene.world.run(own.process, own.vfs.unlink(caller(), directory, b"%d" % size))
+    await sleep(120)
+    for size in sizes:
+        assert await scene.read(f"/own/.snapshots/before/{size}") == content(size)
+    assert (await scene.call("DELETE", "/snapshots/?name=before")).status < 300
+    await sleep(120)
+    assert {await scene.read(f"/own/{size}") for size in rewritten} == {b"new"}
+    await require_stored(scene, own, kept)
+    assert not (await scene.check()).problems
+
+
+@scenario(2, DFS_SESSION_GRACE="5")
+async def test_many_small_appends_are_applied_once_if_their_answer_is_lost_with_the_session(scene: Scene) -> None:
+    own, _, directory = await own_directory(scene)
+    await copy(scene, own, directory, sizes := range(100, 140))
+    await sleep(0.2)
+    run_commits = Writing.run_commits
+
+    async def commit_and_cut_off(*arguments: object) -> None:
+        await run_commits(*arguments)
+        scene.cluster.cut_off(own)
+
+    with patch.object(Writing, "run_commits", commit_and_cut_off):
+        await write_each(scene, own, directory, sizes, os.O_APPEND)
+        await sleep(30)
+    assert len(own.vfs._writeback._steps) >= len(sizes)
+    scene.kill(scene.namenode)
+    scene.namenode.start()
+    scene.world.network.mend()
+    await sleep(15)
+    await require_stored(scene, own, [])
+    for size in sizes:
+        assert await scene.read(f"/own/{size}") == content(size) + b"new"
