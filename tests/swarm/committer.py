@@ -46,7 +46,8 @@ class Postgres:
         self._programs = max(Path("/usr/lib/postgresql").glob("*/bin"))
         if not Path("/data/PG_VERSION").exists():
             self._create()
-        Path("/data/postmaster.pid").unlink(missing_ok=True)  # its process id may be that of a thread here
+        for lock in ("/data/postmaster.pid", "/tmp/.s.PGSQL.5432.lock"):
+            Path(lock).unlink(missing_ok=True)  # its process id may be that of a thread here
         # Frequent checkpoints, so that failures also interrupt writes to the tables.
         settings = ["-c", "listen_addresses=", "-c", "shared_buffers=1MB", "-c", "checkpoint_timeout=30"]
         server = stack.enter_context(subprocess.Popen([self._programs / "postgres", "-D/data", "-k/tmp", *settings]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import signal
 import time
@@ -23,16 +24,18 @@ def start_databases(swarm, host):
     return plain, service
 
 
-def wait_restarted(database, since_s):
-    """Wait until a container that has started after `since_s` commits, and return how long that took."""
+def wait_restarted(databases, since_s):
+    """Wait until containers that have started after `since_s` commit, and return how long each step took."""
 
-    def commits():
-        records = database.records()
-        starts = [at for at, one in enumerate(records) if one.event == "started" and one.time_s > since_s]
-        return [one for one in records[starts[0] :] if one.event == "acknowledged"] if starts else []
+    def since_start(database):
+        records = itertools.dropwhile(lambda one: one.event != "started" or one.time_s < since_s, database.records())
+        return [one.time_s - since_s for one in records if one.event in ("started", "acknowledged")]
 
-    wait_until(lambda: len(commits()) >= 50, f"{database.name} commits again", SLOW_S, 0.5)
-    return commits()[0].time_s - since_s
+    wait_until(lambda: all(len(since_start(one)) > 50 for one in databases), "the databases commit", SLOW_S, 0.5)
+    steps = ("starts", "commits")
+    return {
+        f"{one.name} {step}": at_s for one in databases for step, at_s in zip(steps, since_start(one), strict=False)
+    }
 
 
 def stop_and_check(swarm, host, databases):
@@ -74,7 +77,7 @@ def test_everything_returns_after_a_power_cut_of_all_hosts(make_swarm, capsys):
     began_s = time.time()
     on_all(swarm.hosts, lambda host: host.power_on())
     engines_s = time.time() - began_s
-    times = {database.name: wait_restarted(database, began_s) for database in databases}
+    times = wait_restarted(databases, began_s)
     show(capsys, "power cut", engines=engines_s, **times)
     wait_until(lambda: all(manager.state(one)["Running"] for one in returning), "the containers run", SLOW_S, 1)
     (agent,) = manager.agents()
@@ -128,7 +131,7 @@ def test_crashes_and_restarts_on_the_only_host_lose_no_commit(make_swarm, capsys
     }.items():
         began_s = time.time()
         kill()
-        show(capsys, f"killed {victim}", **{one.name: wait_restarted(one, began_s) for one in databases})
+        show(capsys, f"killed {victim}", **wait_restarted(databases, began_s))
         wait_until(all_write, "the idle containers are restarted", pause_s=1)
     host.docker("rm", "--force", *idle)
 
@@ -139,7 +142,7 @@ def test_crashes_and_restarts_on_the_only_host_lose_no_commit(make_swarm, capsys
         assert bool(host.container_processes()) == (number == signal.SIGKILL)
         host.start_engine()
         engine_s = time.time() - began_s
-        times = {database.name: wait_restarted(database, began_s) for database in databases}
+        times = wait_restarted(databases, began_s)
         show(capsys, f"{number.name} to dockerd", stopped=stopped_s, engine=engine_s, **times)
         assert "Force shutdown" not in host.log("dockerd")
         assert "Unable to connect to plugin" not in host.log("dockerd")
