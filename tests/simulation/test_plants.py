@@ -23,7 +23,7 @@ _STARTS = {
     "early-fence": ("orders", 18),
     "early-grant": ("grants", 1),
     "early-opening": ("restores", 16),
-    "early-return": ("orders", 15),
+    "early-return": ("orders", 23),
     "endless-lease": ("orders", 4),
     "false-sync": ("power_cuts", 1),
     "forgotten-grants": ("orders", 22),
@@ -41,7 +41,7 @@ _STARTS = {
     "stale-backup": ("restores", 16),
     "stale-leader": ("group", 8),
     "unchecked-reads": ("any", 53),
-    "unclaimed-locks": ("locks", 4),
+    "unclaimed-locks": ("locks", 5),
     "unfollowed-log": ("restores", 24),
     "untold-commits": ("watchers", 4),
 }
