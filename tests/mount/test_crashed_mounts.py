@@ -106,7 +106,9 @@ def test_mount_from_fstab_returns_as_it_was_remounted(cluster, place):
     assert "Read-only" in attempt(f"touch {place.path}/f").stderr
 
 
-def test_mount_of_another_user_returns(cluster, place, request):
+@pytest.fixture
+def as_user(place, request):
+    """The prefix of a command that runs as the owner of the mount point, who is not root."""
     for above in place.path.parents:
         if above.stat().st_mode & 0o005 != 0o005:
             above.chmod(0o755)
@@ -120,6 +122,10 @@ def test_mount_of_another_user_returns(cluster, place, request):
     as_user = ["setpriv", "--reuid", str(user.pw_uid), "--regid", str(user.pw_gid), "--clear-groups"]
     if attempt([*as_user, sys.executable, "-c", ""]).returncode:
         pytest.skip(f"another user cannot start {sys.executable}")
+    return as_user
+
+
+def test_mount_of_another_user_returns(cluster, place, as_user):
     place.mount(cluster.url, "-o", "noexec", prefix=as_user)
     before = place.options()
     place.crash()
@@ -127,17 +133,34 @@ def test_mount_of_another_user_returns(cluster, place, request):
     assert place.options() == before
 
 
-def test_program_that_retries_never_writes_to_the_local_directory(cluster, place):
-    if tuple(map(int, os.uname().release.split(".")[:2])) < (6, 5):
-        pytest.skip("needs Linux 6.5")
-    place.mount(cluster.url)
+@pytest.mark.parametrize("binding", ["linux", "fusepy"])
+@pytest.mark.parametrize("user", ["root", "other"])
+def test_program_that_retries_never_writes_to_the_local_directory(cluster, place, request, user, binding):
+    prefix = [] if user == "root" else request.getfixturevalue("as_user")
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.chmod("/", 0o777)
+    place.mount(cluster.url, "--binding", binding, prefix=prefix)
+    before = set(place.path.parent.iterdir())
     place.crash()
-    retry = f"while True:\n try: open({str(place.path / 'retried')!r}, 'w').close(); break\n except OSError: pass"
-    run([sys.executable, "-c", retry])
-    place.wait_for(f"ls {place.path} && test $(grep -c ' {place.path} ' /proc/self/mountinfo) = 1")
+    path = str(place.path / f"{user}-{binding}")
+    run(
+        [*prefix, sys.executable, "-c", f"while True:\n try: open({path!r}, 'w').close(); break\n except OSError: pass"]
+    )
+    place.wait_for(f"ls {place.path} && test $(grep -c ' {place.path} ' /proc/self/mountinfo) = 1", prefix)
     wait_until(lambda: place.log.read_text().count(" mounted mountpoint") == 2, "it is mounted")
-    run([*DFS, "umount", str(place.path)])
+    run([*prefix, *DFS, "umount", str(place.path)])
     assert list(place.path.iterdir()) == []
+    assert set(place.path.parent.iterdir()) == before
+
+
+def test_mount_stays_dead_rather_than_uncover_the_local_directory(cluster, place, as_user):
+    place.mount(cluster.url, prefix=as_user)
+    os.chown(place.path.parent, 0, 0)
+    place.crash()
+    wait_until(lambda: "run `dfs mount` again" in place.log.read_text(), "the log says what to do")
+    assert "not connected" in attempt([*as_user, "touch", f"{place.path}/f"]).stderr
+    place.mount(cluster.url, prefix=as_user)
+    run([*as_user, *DFS, "umount", str(place.path)])
 
 
 def test_mount_returns_after_an_outage_unless_it_was_unmounted(make_cluster, place):

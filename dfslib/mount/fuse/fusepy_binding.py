@@ -120,11 +120,13 @@ async def serve(
     options: dict[str, object],
     ready: Callable[[], None],
     executor: Executor,
+    *,
+    first_at: Path | None = None,
 ) -> None:
     """Mount, call `ready` once mounted, and serve until unmounted.
 
-    `binding` is a key of libfuse.BINDINGS. `options` go to libfuse (`ro`, `allow_other`, `fsname=`, ...). Raises
-    NotSupported, or InvalidArgument if libfuse cannot mount.
+    `binding` is a key of libfuse.BINDINGS. `options` go to libfuse (`ro`, `allow_other`, `fsname=`, ...). `first_at`
+    is the mount point's path until `ready` returns. Raises NotSupported, or InvalidArgument if libfuse cannot mount.
     """
     fuse = libfuse.load(binding)
     filesystem.attach(_NoNotifier())
@@ -136,7 +138,8 @@ async def serve(
 
     operations = _Operations(filesystem, loop, fuse, mounted)
     ended: asyncio.Future[None] = loop.create_future()
-    thread = executor.thread(partial(_run, fuse, operations, mountpoint, options, loop, ended), "fusepy", daemon=True)
+    run = partial(_run, fuse, operations, first_at or mountpoint, options, loop, ended)
+    thread = executor.thread(run, "fusepy", daemon=True)
     stops: set[asyncio.Task[None]] = set()
 
     async def stop() -> None:

@@ -14,7 +14,7 @@ import shutil
 import socket
 import stat
 import subprocess
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -31,6 +31,7 @@ from dfslib.errors import (
 from dfslib.model import ROOT, InodeId
 from dfslib.mount.fuse.libc import system_call
 from dfslib.mount.fuse.mount_options import MS_REMOUNT, flags_of, for_fusermount
+from dfslib.mount.fuse.moving_aside import moved_aside
 from dfslib.runtime.logs import event
 from dfslib.runtime.mount_table import FSTYPE, Life, Mounted, device_at, mounted
 
@@ -89,11 +90,14 @@ async def attach(mountpoint: Path, options: MountOptions) -> int:
     """
 
     def check_and_mount() -> int:
-        check_replaced(mountpoint, options.replaces)
-        if options.replaces is not None and os.geteuid() == 0 and (device := _swap(mountpoint, options)) is not None:
+        if options.replaces is None:
+            check_mountpoint(mountpoint)
+            return mount(mountpoint, options)
+        _check_replaced(mountpoint, options.replaces)
+        if os.geteuid() == 0 and (device := _swap(mountpoint, options)) is not None:
             return device
-        check_mountpoint(mountpoint)
-        return mount(mountpoint, options)
+        with vacated(mountpoint, options.replaces) as path:
+            return mount(path, options)
 
     async with _locked(mountpoint):
         return await asyncio.to_thread(check_and_mount)
@@ -151,9 +155,21 @@ def check_mountpoint(mountpoint: Path) -> None:
         raise NotADirectory("the mount point is not a directory", str(mountpoint))
 
 
-def check_replaced(mountpoint: Path, device: str | None) -> None:
-    """Raise NotFound if a `device` is given, and is no longer mounted at `mountpoint`."""
-    if device is not None and device_at(mountpoint) != device:
+@contextlib.contextmanager
+def vacated(mountpoint: Path, device: str) -> Iterator[Path]:
+    """Remove the dead mount with this device number, and yield the path at which to mount its replacement. Blocks.
+
+    Programs get errors until the block ends. Raises NotFound if the mount is gone, Exists or NotSupported.
+    """
+    _check_replaced(mountpoint, device)
+    with moved_aside(mountpoint) as path:
+        _check_replaced(path, device)
+        remove_dead_mounts(path)
+        yield path
+
+
+def _check_replaced(mountpoint: Path, device: str) -> None:
+    if device_at(mountpoint) != device:
         raise NotFound("the dead mount has been unmounted", str(mountpoint))
 
 
@@ -179,7 +195,7 @@ def _swap(mountpoint: Path, options: MountOptions) -> int | None:
             finally:
                 os.close(copy)
         except OSError as error:
-            log.info(event("cannot mount beneath the dead mount: unmounting it first", reason=error))
+            log.info(event("cannot mount beneath the dead mount: moving it aside", reason=error))
             return None
         _umount2(dead.path(), _MNT_DETACH)
         undo.pop_all()

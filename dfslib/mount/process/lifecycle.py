@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable
 
 from dfslib.mount.fuse.stop_signals import stopped_by_signals
@@ -41,9 +42,10 @@ async def _run(settings: MountSettings, ready: Callable[[], None], successor: Su
 
         with stopped_by_signals(stop):
             await mount.ready()
-            device = mount.device or await asyncio.to_thread(device_at, settings.mountpoint)
-            if successor is not None and device is not None and not is_stopping:
-                mounts.session_watchdog.set_successor(successor(device))
+            if successor is not None and sys.platform == "linux":  # other systems have no such table of mounts
+                device = mount.device or await asyncio.to_thread(device_at, settings.mountpoint)
+                if device is not None and not is_stopping:
+                    mounts.session_watchdog.set_successor(successor(device))
             ready()
             await mount.disconnected()
         mounts.session_watchdog.set_successor(None)

@@ -14,7 +14,7 @@ import os
 import socket
 import sys
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
@@ -24,7 +24,7 @@ from dfslib.mount.exports.tree import TreeWithExports
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog
 from dfslib.mount.fuse.linux_binding import LinuxBinding
 from dfslib.mount.fuse.mount_options import MS_NOATIME, flags_of, for_fusermount
-from dfslib.mount.fuse.mounting import MountOptions, check_replaced, remove_dead_mounts
+from dfslib.mount.fuse.mounting import MountOptions, vacated
 from dfslib.mount.fuse.requests import Owners
 from dfslib.mount.process.watchdog import Watchdog
 from dfslib.mount.vfs import VFS, SharedResources
@@ -291,16 +291,24 @@ class Mount:
             if binding_name == "linux":
                 await self._serve_directly(tree, settings)
             else:
-                from dfslib.mount.fuse import fusepy_binding  # imported on demand: only this binding needs libfuse
-
-                if settings.replaces is not None:
-                    await asyncio.to_thread(check_replaced, settings.mountpoint, settings.replaces)
-                    await asyncio.to_thread(remove_dead_mounts, settings.mountpoint)
-                await fusepy_binding.serve(
-                    tree, settings.mountpoint, binding_name, _fusepy_options(settings), self._ready.set, SYSTEM.executor
-                )
+                await self._serve_through_libfuse(tree, settings, binding_name)
         finally:
             await tree.close()
+
+    async def _serve_through_libfuse(self, tree: FileSystem, settings: MountSettings, binding: str) -> None:
+        from dfslib.mount.fuse import fusepy_binding  # imported on demand: only this binding needs libfuse
+
+        with ExitStack() as replacing:
+            path = mountpoint = settings.mountpoint
+            if settings.replaces is not None:
+                path = await asyncio.to_thread(replacing.enter_context, vacated(mountpoint, settings.replaces))
+
+            def ready() -> None:
+                replacing.close()
+                self._ready.set()
+
+            options = _fusepy_options(settings)
+            await fusepy_binding.serve(tree, mountpoint, binding, options, ready, SYSTEM.executor, first_at=path)
 
     async def _serve_directly(self, tree: FileSystem, settings: MountSettings) -> None:
         volume = self._vfs.volume
