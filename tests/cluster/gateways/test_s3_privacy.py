@@ -87,6 +87,21 @@ def test_private_marker_is_hidden_and_the_keys_below_it_are_not(site: Bucket) ->
     assert shown() == {b"full/", b"full/file", b"later/"}
 
 
+def test_copy_of_a_marker_is_as_private_as_its_source(site: Bucket) -> None:
+    site.put("secret/", b"", ACL="private")
+    site.put("empty", b"", ACL="private")
+    site.put("plain/", b"")
+    for source, key, extra, status in (
+        ("secret/", "a/", {}, 403),
+        ("empty", "b/", {}, 403),
+        ("secret/", "file", {}, 403),
+        ("plain/", "c/", {}, 200),
+        ("secret/", "d/", {"ACL": "public-read"}, 200),
+    ):
+        site.copy_object(Key=key, CopySource=f"{site.name}/{source}", **extra)
+        assert unsigned(site, key) == status, key
+
+
 def test_private_object_becomes_public_only_on_request(site: Bucket) -> None:
     grants = site.get_object_acl(Key="open")
     for publish in (

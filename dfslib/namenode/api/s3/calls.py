@@ -47,8 +47,9 @@ def operation_of(call: object, who: Principal) -> Operation:
     match call:
         case wire.Delete(name):
             return Delete(place_of(name, existing_object), RemovalKind.EITHER, scope_depth=len(who.path))
-        case wire.Put(name, _, wire.Description() as description, acl=acl):
-            return changes.PutMarker(place_of(name, marker_or_new), description, acl)
+        case wire.Put(name, source, wire.Description() as description, acl=acl):
+            copied = place_of(source.source, existing_object) if isinstance(source, wire.Copied) else None
+            return changes.PutMarker(place_of(name, marker_or_new), description, acl, copied)
         case wire.SetTags(name, tags):
             return changes.SetTags(place_of(name, existing_object), tags)
         case wire.SetAcl(name, acl):

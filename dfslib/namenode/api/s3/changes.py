@@ -12,7 +12,7 @@ from dfslib.model import FileType, InodeId
 from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
 from dfslib.namenode.operations.by_path.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.namenode.operations.by_path.literal import get_bucket
-from dfslib.namenode.operations.by_path.object_access import apply_acl, apply_directory_acl
+from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
 from dfslib.namenode.operations.principal import require_removable
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
@@ -22,6 +22,7 @@ from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, user_of
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.xattr import set_xattr
 from dfslib.wire.buckets import is_bucket_name
@@ -95,20 +96,22 @@ class SetCors(PathOperation, frozen=True):
 
 
 class PutMarker(PathOperation, frozen=True):
-    """Make a directory an object, and create it and its parents if they are missing."""
+    """Make a directory an object, and create it and its parents if they are missing. It may be a copy of `source`."""
 
     action = "put"
 
     description: Description
     acl: Acl | None = None
+    source: ByPath | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
+        acl = self.acl if self.source is None else acl_of_copy(txn, self.acl, self.source)
         parent, name, attr = find_target(txn, self.place, now_ns)
         if attr is None:
             attr = create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
             mark_prefixes(txn, attr.ino, InodeId(attr.ino - 1))
-        if self.acl is not None:
-            attr = apply_directory_acl(txn, attr, self.acl, now_ns)
+        if acl is not None:
+            attr = apply_directory_acl(txn, attr, acl, now_ns)
         return Done(set_xattr(txn, attr.ino, OBJECT, encode_description(attr, self.description), now_ns))
 
 

@@ -20,6 +20,7 @@ from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.buckets import Bucket, get_settings, owner_below
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.operation import unrestricted, user_of
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.xattr import remove_xattr, set_xattr
 from dfslib.wire.objects import Acl
@@ -35,10 +36,15 @@ def is_publishable(txn: ReadTxn, attr: Attr) -> bool:
 
 
 def acl_of_write(txn: ReadTxn, requested: Acl | None, content: Source) -> Acl | None:
-    """Return the ACL of a written object. A copy is as private as its source, unless it is requested to be public."""
-    if not isinstance(content, Copied) or requested not in (None, Acl.PRIVATE):
+    """Return the ACL of a written object."""
+    return acl_of_copy(txn, requested, content.place) if isinstance(content, Copied) else requested
+
+
+def acl_of_copy(txn: ReadTxn, requested: Acl | None, original: ByPath) -> Acl | None:
+    """Return the ACL of a copy. It is as private as its source, unless it is requested to be public."""
+    if requested not in (None, Acl.PRIVATE):
         return requested
-    source = content.place.attr(txn)
+    source = original.attr(txn)
     if not may(ANYONE, source, READ):
         return Acl.CLOSED
     return requested if is_publishable(txn, source) else Acl.PRIVATE
