@@ -155,6 +155,20 @@ def test_old_member_of_a_group_never_serves_a_migrated_store(tmp_path, make_moun
         first.process.send_signal(signal.SIGKILL)
         wait_until(lambda: any("reads formats up to" in one.log.read_text() for one in old), "an old member refuses")
         assert not any(map(is_leading, old))
+        first.process.wait(DEADLINE_S)
+        first.start()
+        run("echo resumed > other; sync other", mount.path)
+        assert group.leader() is first
+        assert [one.process.poll() for one in old] == [None, None]
+
+        update(old[0], next_release)
+        group.wait_ready()
+        for _ in range(3):  # whichever member is elected, the updated one that is left takes over
+            (leader := group.leader()).kill()
+            run("echo after a failure > other; sync other", mount.path)
+            leader.start()
+            group.wait_ready()
+        assert old[1].process.poll() is None
         for server in group.namenodes:
             server.kill()
             server.sources = next_release

@@ -36,8 +36,11 @@ from dfslib.runtime.disk import NO_SPACE, Disk
 from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.serving import RestartProcess
+from dfslib.tree import records
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn
 from dfslib.tree.transactions.history import History
+from dfslib.version import FORMAT_VERSION, too_new
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.group")
 
@@ -125,6 +128,13 @@ class StoreReplica:
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
         """Call `fn` on a snapshot of the store and return its result. Blocks while commits are being applied."""
         return self._store.read(fn)
+
+    def obstacle(self) -> str:
+        try:
+            format = self.read(records.get_format)
+        except (DamagedMetadata, InputOutput, *UNDECODABLE):  # the leader's start-up deals with damage
+            return ""
+        return too_new("the metadata", format) if format > FORMAT_VERSION else ""
 
     async def apply(self, commits: Sequence[Commit]) -> None:
         doubts = self._store.doubts

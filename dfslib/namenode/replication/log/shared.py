@@ -33,6 +33,10 @@ class Replica(Protocol):
         """The last commit that survives a power cut. The log must keep the later ones."""
         ...
 
+    def obstacle(self) -> str:
+        """Return why this release cannot serve the store, as after a later one has migrated it, or an empty string."""
+        ...
+
     async def apply(self, commits: Sequence[Commit]) -> None:
         """Apply commits in order, skipping those that it has.
 

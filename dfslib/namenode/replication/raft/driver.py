@@ -47,6 +47,8 @@ _KEPT_MAX: Final = 4 * KEPT_BYTES
 """The limit while a snapshot is being sent, because its receiver needs the entries that follow it."""
 _CHANGE_S: Final = 10.0
 _FETCH_RETRY_S: Final = 1.0
+_PASS_ON_S: Final = 0.5
+"""The pause before a member that cannot serve passes its leadership on. The others may be unable to serve too."""
 _TOO_FEW: Final = "not enough namenodes of the group answer"
 
 
@@ -98,7 +100,7 @@ class RaftLog:
         `keys` returns the group's keys: the first is used, and all are accepted. `tls` is as ClientTls.for_aiohttp.
         Raises OSError, or InputOutput if the log is another member's.
         """
-        chance = ports.chance
+        chance = self._chance = ports.chance
         self._own = own
         self._clock = ports.lease_clock.monotonic_s
         self._tls = tls
@@ -133,6 +135,7 @@ class RaftLog:
         """
         self._is_deposed = False
         self._is_resigning = False
+        self._is_only_voting = False
         self._successor: Peer | None = None
         """The target of a leadership transfer. This member may exit before it learns the result."""
         self._known: tuple[Members, tuple[Stage, int, str]] | None = None
@@ -337,6 +340,19 @@ class RaftLog:
         while self._leading is not None and not self._leading.takes_entries:
             await self._next_turn()
 
+    async def _pass_leadership_on(self) -> None:
+        """Hand over every leadership, because this release cannot serve the store.
+
+        An updated member may need this one's vote, or entries that only this one has. So it stays, and may be elected.
+        """
+        log.warning(event("this namenode cannot lead", reason=self._store.obstacle, action="only voting"))
+        while True:
+            await asyncio.sleep(_PASS_ON_S)
+            if (leading := self._leading) is None or not leading.takes_entries:
+                continue
+            if ready := [name for name in self._core.log.voters if leading.has_caught_up(name)]:
+                await self._hand_over(self._chance.choice(ready))
+
     def _require_leading(self) -> Leading:
         if self._leading is None:
             raise Unavailable("another namenode leads the group")
@@ -357,6 +373,9 @@ class RaftLog:
             self._core.tick(self._clock(), is_connected=self._connections.is_connected_to(self._core.leader))
             self._turn()
             self._trim()
+            if self._store.obstacle and not self._is_only_voting:
+                self._is_only_voting = True
+                self._spawn(self._pass_leadership_on(), "unwanted leadership")
             await asyncio.sleep(BEAT_S / 2)
 
     def _receive(self, peer: Peer, messages: Sequence[AnyMessage]) -> None:

@@ -36,6 +36,8 @@ class Store:
         self._later: asyncio.TimerHandle | None = None
         self.is_given = asyncio.Event()
         """Set once the store belongs to the engine."""
+        self.obstacle = ""
+        """Why this member has not taken the store although it was elected. It never will."""
         self.durable = 0
         """The last commit that is durable in the engine's store."""
 
@@ -83,8 +85,10 @@ class Store:
                 await self._replica.apply(commits)
             self.applied = entries[-1].index
         if core.leading is not None and core.leading.has_begun and self.applied >= core.log.committed:
-            self.durable = self._replica.durable
-            self.is_given.set()
+            self.obstacle = self.obstacle or self._replica.obstacle()
+            if not self.obstacle:
+                self.durable = self._replica.durable
+                self.is_given.set()
 
     async def install(self, path: Path, base: Base, now_s: float) -> None:
         """Install a snapshot. Raises InputOutput or OSError."""

@@ -22,6 +22,9 @@ class MemoryReplica:
     def durable(self) -> int:
         return self.number - 1
 
+    def obstacle(self) -> str:
+        return ""
+
     async def apply(self, commits: Sequence[Commit]) -> None:
         for commit in commits:
             if commit.number > self.number:
