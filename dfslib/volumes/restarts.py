@@ -1,12 +1,15 @@
 """Restarts the containers of a mount whose process has crashed. Each gets a new mount through Docker's Mount call.
 
 They must not go on, because the crash has lost writes that they saw succeed. Swarm replaces its own tasks. Other
-containers are restarted whatever their restart policy, since it was not their program that failed.
+containers are restarted whatever their restart policy, since it was not their program that failed. The exception is a
+command in the foreground, as in `docker run --rm IMAGE tar c /data > backup`: a second run would lack its input and
+output, and could make it succeed.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import logging
 from datetime import datetime
@@ -49,11 +52,23 @@ class _State(msgspec.Struct, rename="pascal"):
 
 class _Config(msgspec.Struct, rename="pascal"):
     labels: dict[str, str] | None = None
+    attach_stdout: bool = False
+    stdin_once: bool = False
+
+
+class _HostConfig(msgspec.Struct, rename="pascal", frozen=True):
+    auto_remove: bool = False
 
 
 class _Container(msgspec.Struct, rename="pascal"):
     state: _State
     config: _Config
+    host_config: _HostConfig = _HostConfig()
+
+    @property
+    def is_in_foreground(self) -> bool:
+        """Compose and `docker create` set `attach_stdout` too, so that is not enough."""
+        return self.config.stdin_once or (self.config.attach_stdout and self.host_config.auto_remove)
 
 
 class _Listed(msgspec.Struct, rename="pascal"):
@@ -116,7 +131,7 @@ class Restarts:
         return failed
 
     async def _restart(self, container: str, delay_s: float, noticed_ns: int) -> None:
-        if delay_s:
+        if delay_s and not await self._is_removed_at_exit(container):
             log.warning(event("delaying a restart: the mount keeps crashing", container=container, delay_s=delay_s))
             await asyncio.sleep(delay_s)
         deadline_s = self._clock.monotonic_s() + _GIVE_UP_S
@@ -130,10 +145,17 @@ class Restarts:
                     return None
             await asyncio.sleep(_RETRY_S)
 
+    async def _is_removed_at_exit(self, container: str) -> bool:
+        """Return whether a container has `--rm`, so that it would not outlast a delay."""
+        with contextlib.suppress(Unavailable):  # the restart reports that
+            found = await self._get(f"/containers/{container}/json", _Container)
+            return found is not None and found.host_config.auto_remove
+        return False
+
     async def _restart_once(self, container: str, noticed_ns: int) -> None:
-        """Restart a container, unless it is gone, belongs to Swarm or has been started since. Raises Unavailable."""
+        """Restart a container, unless it is gone, Swarm's, in the foreground or started since. Raises Unavailable."""
         found = await self._get(f"/containers/{container}/json", _Container)
-        if found is None or _TASK_LABEL in (found.config.labels or {}):
+        if found is None or found.is_in_foreground or _TASK_LABEL in (found.config.labels or {}):
             return
         if found.state.restarting:  # Docker does not try again if that start fails
             raise Unavailable("Docker is restarting it")
