@@ -172,7 +172,7 @@ class _Supervisor:
             if has_processes and is_late:
                 log.error(event("exiting with unflushed data: the cluster does not answer", log=self._folder.log))
             return is_late or not has_processes
-        if not has_processes:
+        if not has_processes and not self._plugin.has_socket:  # with it, a crashed plugin is about to be started again
             log.info(event("removing the container, which is no longer needed", container=self._name))
             await asyncio.to_thread(_remove_container, self._name)
         elif CLOCK.monotonic_s() - self._looked_s >= _LOOK_EVERY_S:
@@ -264,6 +264,7 @@ def main(name: str, driver: str, state_volume: str, *plugin_arguments: str) -> N
     configure_logging("INFO")
     if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1)) != 0:
         raise OSError(ctypes.get_errno(), "cannot adopt the mount processes")
+    layout.folder_of(driver).chmod(0o700)  # as with Docker's own volumes, the host's users must not enter them
     path = layout.PLUGINS / f"{driver}.sock"
     plugin = _Plugin(path, [*command_of("dfs"), *plugin_arguments, "--socket", str(path), "--in-agent"])
     if _is_current(name):
