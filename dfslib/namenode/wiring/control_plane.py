@@ -75,7 +75,7 @@ class ControlPlane:
             *PageRoutes(activity.body).routes(),
             *self.exporters.routes(),
             *GatewayRoutes(acceptance, monitor.services).routes(),
-            host_route(engine, monitor.services),
+            host_route(engine, monitor.services, clock),
             *AgentRoutes(
                 engine, acceptance, monitor.services, settings["DFS_AGENT_SCOPE"], context.ports.chance
             ).routes(),

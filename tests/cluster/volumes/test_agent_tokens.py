@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 
 import pytest
 
 from dfslib.client.namenode import HttpNameNode
 from dfslib.errors import Unproven
-from dfslib.model import ServerKind
+from dfslib.model import Rights, ServerKind
+from dfslib.namenode.api.http.agents import extend_token
 from dfslib.peer.enrolment.volume import Volume
 from dfslib.runtime.system import SYSTEM
 from dfslib.runtime.tls import ClientTls
+from dfslib.tree.tokens import TokenRecord, find_token, put_token
 from dfslib.volumes.agent.enrolment import Enrolment
+from tests.fixtures.memory_engine import MemoryEngine
 
 
 class Agent:
@@ -86,6 +90,31 @@ def test_revoking_an_agent_revokes_its_token(agent, dfs):
     with pytest.raises(Unproven):
         agent.renew()
     assert agent.tokens(dfs) == []
+
+
+def test_a_revoked_host_is_not_reported_as_missing(agent, cluster, dfs):
+    with HttpNameNode(cluster.url, token=agent.renew()) as host:
+        host.report_host("node7")
+    assert "node7" in [one.id for one in dfs.status().services]
+    dfs.revoke(agent.id[:8])
+    assert "node7" not in [one.id for one in dfs.status().services]
+
+
+def test_the_token_expires_after_a_week(agent, dfs):
+    agent.renew()
+    assert round((agent.tokens(dfs)[0].expires_s - time.time()) / 86400) == 7
+
+
+def test_a_report_extends_only_the_token_of_an_agent():
+    async def expiries():
+        engine = MemoryEngine(SYSTEM.executor)
+        tokens = [TokenRecord(id, b"", Rights.WRITE, (), 0, 10, agent=agent) for id, agent in (("a", "n"), ("b", ""))]
+        for token in tokens:
+            await engine.transact(lambda txn, token=token: put_token(txn, token))
+            await extend_token(engine, token.id, 30 * 86400 * 10**9)
+        return engine.read(lambda txn: [find_token(txn, token.id).expires_s for token in tokens])
+
+    assert asyncio.run(expiries()) == [37 * 86400, 10]
 
 
 def test_the_key_of_another_kind_of_server_gets_no_token(cluster, dfs, tmp_path):

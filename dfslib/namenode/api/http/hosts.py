@@ -10,9 +10,12 @@ from aiohttp import web
 from dfslib.errors import AccessDenied, InvalidArgument
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.access.clients import require_writing
+from dfslib.namenode.api.http.agents import extend_token
 from dfslib.namenode.cluster.health.services import Service, Services
 from dfslib.namenode.operations.volumes.rights import covers_definitions
-from dfslib.tree.transactions.engine import MetadataReader
+from dfslib.runtime.clocks import Clock
+from dfslib.tree.tokens import find_token
+from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.params import Params
@@ -22,7 +25,7 @@ from dfslib.wire.versions import Version
 from dfslib.wire.volumes import DEFINITIONS
 
 
-def host_route(engine: MetadataReader, services: Services) -> web.RouteDef:
+def host_route(engine: MetadataEngine, services: Services, clock: Clock) -> web.RouteDef:
     async def heartbeat(request: web.Request) -> web.Response:
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_HOST))
         who = principal_of(request)
@@ -36,7 +39,11 @@ def host_route(engine: MetadataReader, services: Services) -> web.RouteDef:
             version = msgspec.convert(params.text("version") or "", Version)
         except UNDECODABLE:
             raise InvalidArgument("parameter 'version' must be a release, such as 0.4.0") from None
-        await services.heartbeat(Service(AGENT, host, host, version), is_leaving=params.flag("leaving"))
+        token = engine.read(lambda txn: find_token(txn, who.token)) if who.token else None
+        service = Service(AGENT, host, host, version, node=token.agent if token else "")
+        await services.heartbeat(service, is_leaving=params.flag("leaving"))
+        if service.node:  # its volumes must go on without the agent's task, as on a drained host
+            await extend_token(engine, who.token, clock.wall_ns())
         return web.Response(status=204)
 
     return web.post(routes.CLUSTER_HOST, heartbeat)

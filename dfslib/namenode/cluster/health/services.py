@@ -32,13 +32,14 @@ _SERVICES_MAX: Final = 10_000
 
 
 class Service(msgspec.Struct, frozen=True, array_like=True):
-    """A stored service, as in `ServiceBody`. `missing_ns` is 0 while it runs."""
+    """A stored service, as in `ServiceBody`. `missing_ns` is 0 while it runs. `node` is an agent's node id."""
 
     kind: str
     id: str
     name: str
     version: str
     missing_ns: int = 0
+    node: str = ""
 
     @property
     def key(self) -> bytes:
@@ -101,9 +102,9 @@ class Services:
         return bool(found)
 
     async def revoked(self, node: str) -> None:
-        """Remove a gateway that an operator has banned, and that therefore cannot report its own end."""
+        """Remove a service that an operator has banned, and that therefore cannot report its own end."""
         for service in self._all():
-            if service.id == node:
+            if node in (service.id, service.node):
                 await self._remove(service)
 
     async def run_once(self) -> None:
