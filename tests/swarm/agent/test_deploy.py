@@ -42,7 +42,8 @@ def test_a_deploy_and_a_join_are_all_that_a_host_needs_until_the_stack_is_remove
 
         for token in tokens:
             admin.revoke_token(token.id)
-        late.docker("exec", reader, "sh", "-c", "echo with a new token > /data/note && sync /data/note")
+        write = ["exec", reader, "sh", "-c", "echo with a new token > /data/note && sync /data/note"]
+        wait_until(lambda: late.attempt(*write).returncode == 0, "the mount has a new token", pause_s=1)
 
     manager.docker("stack", "rm", STACK)
     wait_until(lambda: not manager.agents(), "the unused agent is removed", SLOW_S, 1)

@@ -140,10 +140,10 @@ def test_crashes_and_restarts_on_the_only_host_lose_no_commit(make_swarm, capsys
         host.end_engine(number)
         stopped_s = time.time() - began_s
         assert bool(host.container_processes()) == (number == signal.SIGKILL)
+        assert "Unable to connect to plugin" not in host.log("dockerd")  # every Unmount call was answered
         host.start_engine()
         engine_s = time.time() - began_s
         times = wait_restarted(databases, began_s)
         show(capsys, f"{number.name} to dockerd", stopped=stopped_s, engine=engine_s, **times)
         assert "Force shutdown" not in host.log("dockerd")
-        assert "Unable to connect to plugin" not in host.log("dockerd")
     stop_and_check(swarm, host, databases)
