@@ -14,12 +14,14 @@ from typing import Final
 
 from bench.fsbench import sqlite_commits
 from bench.load import timed
-from http_client import HttpNameNode
+from tests.cluster.harness.admin_token import administering
 from tests.cluster.harness.real_cluster import Cluster
 from tests.contract.databases import AS_USER, BINARIES, Postgres, run_tool
 from tests.mount.volume_host import Host
 
 _HERE: Final = Path(__file__).parents[1]
+_SCOPES: Final = ("/volumes", "/")
+"""The agent's default, and the only scope whose mounts get read leases and exclusive leases."""
 _SQLITE_COMMITS: Final = 500
 _ROWS: Final = ("`initdb`", "`pgbench -c 4`", "SQLite commits", "SQLite commits in WAL mode")
 
@@ -61,17 +63,20 @@ def main() -> None:
         cluster = Cluster(folder, 3)
         stack.callback(cluster.stop)
         cluster.start()
-        with HttpNameNode(cluster.url) as dfs:
-            dfs.create_volume("bench")
-        volume = stack.enter_context(closing(Host(cluster.url, folder / "host"))).mount("bench")
-        figures: dict[Path, list[list[float]]] = {folder: [], volume: []}
+        host = stack.enter_context(closing(Host(cluster.url, folder / "host")))
+        figures: dict[Path, list[list[float]]] = {folder: []}
+        with administering(cluster) as dfs:
+            for number, scope in enumerate(_SCOPES):
+                volume = dfs.create_volume(f"bench{number}").name
+                figures[host.mount(volume, token=dfs.create_token(scope).token)] = []
         for number in range(args.rounds):
             for place in figures if number % 2 else reversed(figures):
                 figures[place].append(measure(place, folder / "log", args.seconds))
-    local, on_volume = (map(statistics.median, zip(*rounds, strict=True)) for rounds in figures.values())
-    print("| per second | the local disk | a volume | ratio |\n|---|---|---|---|")
-    for row, base, rate in zip(_ROWS, local, on_volume, strict=True):
-        print(f"| {row} | {base:,.2f} | {rate:,.2f} | {rate / base:.2f} |")
+    medians = [map(statistics.median, zip(*rounds, strict=True)) for rounds in figures.values()]
+    print("| | per second on the local disk |", *(f"ratio with a token for `{scope}` |" for scope in _SCOPES))
+    print("|---|---|" + "---|" * len(_SCOPES))
+    for row, base, *rates in zip(_ROWS, *medians, strict=True):
+        print(f"| {row} | {base:,.2f} |", *(f"{rate / base:.2f} |" for rate in rates))
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ EXCEPTIONS = {
     ("dfslib/gateway/uploads.py", "_Body.finish"): "only the body's own request ends its staging",
     ("dfslib/gateway/uploads.py", "_Body._until_storing"): "others only append, and only its own request removes",
     ("dfslib/mount/exports/connection.py", "ExporterConnection._connected"): "it has the connection's turn",
+    ("dfslib/volumes/stranded.py", "Stranded._start_if_stranded"): "one job calls it, once for each container",
     ("dfslib/namenode/replication/database/postgres.py", "_Connection.query"): "it has the connection's turn",
     ("dfslib/namenode/api/webdav/locks.py", "Locker.run_once"): "others only append, and one task calls it",
     ("dfslib/namenode/replication/raft/store.py", "Store._apply"): "its caller has the store's lock",
