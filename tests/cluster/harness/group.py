@@ -102,7 +102,9 @@ class Group:
 
         def there() -> bool:
             with contextlib.suppress(requests.RequestException):
-                nodes = requests.get(f"{self.leader().url}/cluster", timeout=5).json()["nodes"]
+                nodes = (
+                    requests.get(f"{self.leader().url}/cluster", timeout=5).json().get("nodes", [])
+                )  # it may have been deposed
                 return [node["state"] for node in nodes].count("alive") == wanted
             return False
 
