@@ -97,9 +97,10 @@ def test_everything_returns_after_a_power_cut_of_all_hosts(make_swarm, capsys):
 
 
 def test_a_stopping_engine_lets_containers_finish_their_writes(make_swarm):
-    swarm = make_swarm("manager", "worker")
-    manager, worker = swarm.hosts
+    swarm = make_swarm("manager", "worker", "other")  # writes need two datanodes, and the worker's stops with it
+    manager, worker, other = swarm.hosts
     swarm.join(worker)
+    swarm.join(other)
     swarm.deploy()
     script = "trap 'sleep 8; echo last words > /data/f; exit' TERM; touch /data/f; sleep infinity & wait"
     options = ["--detach", "--stop-timeout", "60", "--mount", "source=slow,target=/data,volume-driver=dfs"]
