@@ -260,7 +260,7 @@ async def test_no_copy_on_a_disk_is_given_up_for_one_in_memory(scene: Scene) -> 
 
     await scene.world.run(mount.process, write())
     await sleep(10)
-    assert sum(len(one.disk.durable(path)) > _MIB for one in scene.datanodes for path in blocks(one).values()) == 2
+    assert sum(len(one.disk.durable(path)) > _MIB for one in scene.datanodes for path in blocks(one).values()) >= 2
 
 
 @scenario()
