@@ -53,7 +53,7 @@ class Services:
     def __init__(self, engine: MetadataEngine, clock: Clock) -> None:
         self._engine = engine
         self._clock = clock
-        self._heard_s: dict[bytes, float] = {}
+        self._reported_s: dict[bytes, float] = {}
         self._arrived_s: dict[bytes, float] = {}
         """When each gateway with a new id arrived, unless it has replaced another."""
         self._checked_s = float("-inf")
@@ -76,9 +76,9 @@ class Services:
             await self._remove(service)
             return
         stored = self._engine.read(lambda txn: txn.get(service.key))
-        if stored is None and len(self._heard_s) >= _SERVICES_MAX:
+        if stored is None and len(self._reported_s) >= _SERVICES_MAX:
             raise InvalidArgument(f"the cluster monitors at most {_SERVICES_MAX} gateways and volume agents")
-        self._heard_s[service.key] = now_s = self._clock.monotonic_s()
+        self._reported_s[service.key] = now_s = self._clock.monotonic_s()
         if stored is None or _decode(stored) != service:
             await self._engine.transact(partial(_put, service))
         if is_new:
@@ -114,27 +114,27 @@ class Services:
             self._serving_since_s = now_s
         self._checked_s = now_s
         for service in self._all():
-            heard_s = self._heard_s.get(service.key, float("-inf"))
-            if not service.missing_ns and now_s - max(heard_s, self._serving_since_s) < MISSING_AFTER_S:
+            reported_s = self._reported_s.get(service.key, float("-inf"))
+            if not service.missing_ns and now_s - max(reported_s, self._serving_since_s) < MISSING_AFTER_S:
                 continue
             is_expired = service.missing_ns and now_ns - service.missing_ns > FORGET_AFTER_S * 1e9
-            if is_expired or self._take_replacement(service, heard_s):
+            if is_expired or self._take_replacement(service, reported_s):
                 await self._remove(service)
             elif not service.missing_ns:
                 log.warning(event("service is missing", kind=service.kind, name=service.name))
                 await self._engine.transact(partial(_put, replace(service, missing_ns=now_ns)))
 
-    def _take_replacement(self, silent: Service, heard_s: float) -> bool:
+    def _take_replacement(self, silent: Service, reported_s: float) -> bool:
         """Return whether a gateway of the same kind has arrived since. A new container may have a new id."""
         prefix = replace(silent, id="").key
         for key, arrived_s in self._arrived_s.items():
-            if key.startswith(prefix) and arrived_s > heard_s:
+            if key.startswith(prefix) and arrived_s > reported_s:
                 del self._arrived_s[key]
                 return True
         return False
 
     async def _remove(self, service: Service) -> None:
-        self._heard_s.pop(service.key, None)
+        self._reported_s.pop(service.key, None)
         self._arrived_s.pop(service.key, None)
         await self._engine.transact(partial(_delete, service))
 
