@@ -18,8 +18,8 @@ from dfslib.tree.extents import NewData
 from dfslib.tree.immutable import require_mutable
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
-_FREED_IN_PART: Final = 1
-"""The value of an orphan's key once some of its extents are freed. Releases that ignore it still free the rest."""
+FREED_IN_PART: Final = records.encode(1)
+"""The value of an orphan's key once its extents are being freed, so that no client may use it."""
 
 
 class Range(NamedTuple):
@@ -169,7 +169,7 @@ def release_content(txn: Txn, orphans: Sequence[InodeId], limit: int) -> InodeId
         freed = sum(extents.allocated(extents.in_pages(one.old)) - extents.allocated(one.new) for one in own)
         file = records.get_attr(txn, unfinished)
         records.put_attr(txn, replace(file, allocated=file.allocated - freed, version=file.version + 1))
-        records.put_state(txn, keys.orphan(unfinished), _FREED_IN_PART)
+        txn.put(keys.orphan(unfinished), FREED_IN_PART)
     if grown := extents.store(txn, edits):
         records.add_totals(txn, bytes=grown)
     return unfinished
@@ -177,7 +177,7 @@ def release_content(txn: Txn, orphans: Sequence[InodeId], limit: int) -> InodeId
 
 def require_whole(txn: ReadTxn, file: Attr) -> None:
     """Raise NotFound if a file is partly freed. Call this before reading by inode number, which would return zeros."""
-    if not file.nlink and txn.get(keys.orphan(file.ino)) == records.encode(_FREED_IN_PART):
+    if not file.nlink and txn.get(keys.orphan(file.ino)) == FREED_IN_PART:
         raise NotFound("the file was removed")
 
 

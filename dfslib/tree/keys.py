@@ -66,6 +66,13 @@ have entries.
 | `H` key 0 tag       | Row             | an old value of an `i`, `d`, `m` or `x` key (history/snapshots/rows.py) |
 | `D` group key       | (empty)         | one for each row; a snapshot sees it, unless an `shf` sweep has yet to pass |
 | `G` ino end         | start           | a range that was a hole, in a shadow file (history/snapshots/shadows.py) |
+| `Kv` parent name 0 time | Version   | a former entry (versions.py); the time is inverted, so the newest is first |
+| `Ki` id             | `Kv` key        | one for each version |
+| `Kr` project rank stamp id | (empty)  | one for each version, in the order in which they give way and expire |
+| `Kh` project        | Held            | sums over the project's sealed files; absent if there are none |
+| `Kt` ino            | 0               | a detached directory that is a version, and whose entries become versions |
+| `Ka` ino            | 0               | a removed directory that is no version; the versions in it are being dropped |
+| `Kc`                | AgeClock        | the clock by which versions age |
 | `Ss` ino            | Schedule        | a directory's snapshot schedule; the directory may be gone (schedules/) |
 | `sha`               | State           | the switch, pins and clock of automatic snapshots (schedules/automatic.py) |
 | `shh`               | Head            | the counters of history |
@@ -86,6 +93,9 @@ while another shard is in use.
 
 A shadow file has `i`, `e`, `f` and `r` keys like an orphan, but no `so` key, and it is not counted in the totals. Its
 `parent` is the file whose old bytes it holds.
+
+A sealed file is the same for a version, with the directory as its `parent`. Once the version is dropped it is an orphan
+again, but keeps its `parent` and so stays out of its project's usage.
 
 The cluster record states the format version of this schema. A change that an older release would misread needs a new
 format version and a migration (migrations/).
@@ -108,6 +118,8 @@ _STATE = struct.Struct(">2sQ")
 _STATE2 = struct.Struct(">2sQQ")
 _IN_CHUNK = struct.Struct(">I")
 _COPIES = struct.Struct(">cBQ")
+_RANKED = struct.Struct(">2sQBQQ")
+_RANKED_GROUP = struct.Struct(">2sQB")
 _COPIES_MAX: Final = 255
 _NUMBER = struct.Struct(">Q")
 MAX_ID: Final = (1 << 64) - 1
@@ -115,6 +127,8 @@ OWNER_END: Final = _ID.size
 """The length of the prefix and first id of an `e`, `x` or `r` key, which is the part that `owner` reads."""
 CHUNK_END: Final = _ID2.size
 """The length of a chunk's key, with which the keys of all its pages begin."""
+RANKED_GROUP_END: Final = _RANKED_GROUP.size
+"""The length of the prefix, project and rank of a `Kr` key."""
 
 CLUSTER: Final = FORMAT
 TOTALS: Final = b"sktotals"
@@ -126,6 +140,7 @@ GENERATION: Final = b"skreading"
 HISTORY_HEAD: Final = b"shh"
 NEWEST_SNAPSHOTS: Final = b"shn"
 AUTOMATIC: Final = b"sha"
+AGE_CLOCK: Final = b"Kc"
 
 INODES: Final = b"i"
 DENTRIES: Final = b"d"
@@ -184,6 +199,12 @@ ROW_INDEX: Final = b"D"
 HOLES: Final = b"G"
 UNFREED: Final = b"shf"
 PURGED: Final = b"shp"
+VERSIONS: Final = b"Kv"
+VERSION_IDS: Final = b"Ki"
+RANKED: Final = b"Kr"
+HELD: Final = b"Kh"
+REAPED: Final = b"Kt"
+ABANDONED: Final = b"Ka"
 
 # The keys and prefixes that consist of a kind and numbers. Packing them runs no Python code.
 inode: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, INODES)
@@ -222,6 +243,13 @@ orphan: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, ORPHANS)
 upload: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, UPLOADS)
 recopied: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, RECOPIED)
 immutable: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, IMMUTABLES)
+versions_in: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, VERSIONS)
+version_id: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, VERSION_IDS)
+ranked: Final[Callable[[InodeId, int, int, InodeId], bytes]] = partial(_RANKED.pack, RANKED)
+ranked_group: Final[Callable[[InodeId, int], bytes]] = partial(_RANKED_GROUP.pack, RANKED)
+held: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, HELD)
+reaped: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, REAPED)
+abandoned: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, ABANDONED)
 
 
 def inode_of(inode_key: bytes) -> InodeId:
@@ -394,6 +422,26 @@ def unfreed(generation: int) -> bytes:
 
 def purged(shadow: InodeId) -> bytes:
     return PURGED + _NUMBER.pack(shadow)
+
+
+def versions_of(parent: InodeId, entry: bytes) -> bytes:
+    return versions_in(parent) + entry + b"\0"
+
+
+def version(parent: InodeId, entry: bytes, time_ns: int) -> bytes:
+    return versions_in(parent) + entry + b"\0" + _NUMBER.pack(MAX_ID - time_ns)
+
+
+def version_time(version_key: bytes) -> int:
+    return MAX_ID - last_number(version_key)
+
+
+def versioned_parent(version_key: bytes) -> InodeId:
+    return InodeId(_STATE.unpack_from(version_key)[1])
+
+
+def ranked_stamp(ranked_key: bytes) -> int:
+    return int(_RANKED.unpack(ranked_key)[3])
 
 
 def owner(key: bytes) -> int:

@@ -1,0 +1,293 @@
+"""Versions: what a name referred to before it was deleted, replaced or truncated to nothing.
+
+A version belongs to the inode of its directory, so it follows a rename. A removed directory is a version too, and its
+former entries are the versions under its inode number, whether they were removed one by one or all at once.
+
+Only a regular file keeps its inode. It is an orphan for as long as it is open, and is then *sealed* instead of freed:
+it gets a `parent`, counts towards neither a quota nor the totals, and no client can use its number. Of any other inode,
+the record has all that remains. A removed hard link keeps nothing, and is valid while the file has the same content.
+
+This module stores and finds versions. keeping.py decides which are made.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.tree import content, keys, records
+from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, Txn, prefix_end
+
+NO_DATA: Final = 255
+"""The rank of a version that holds no bytes, so that dropping it would free none."""
+STEP_MAX_NS: Final = 2 * 3600 * 10**9
+"""A larger step of the wall clock is a jump or an outage, and adds only this much to the ages of versions."""
+
+
+class Reason(enum.IntEnum):
+    DELETED = 0
+    REPLACED = 1
+    TRUNCATED = 2
+
+
+class Author(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The client that made a change.
+
+    `token` is the id of its token or S3 key, "key" for the root key, or empty. On a mount, `mount` is the mount's name
+    and `uid` that of the calling process. Otherwise `uid` is that of the token, if it has one.
+    """
+
+    token: str = ""
+    uid: int | None = None
+    address: str = ""
+    mount: str = ""
+
+
+class Ancestor(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A directory above a version, with the name and the permissions that it had then. The root's name is empty."""
+
+    ino: InodeId
+    name: bytes
+    mode: int
+    uid: int
+    gid: int
+    acl: bytes
+
+    @property
+    def attr(self) -> Attr:
+        """The attributes that a permission check needs."""
+        return Attr(self.ino, FileType.DIRECTORY, self.mode, self.uid, self.gid, acl=self.acl)
+
+
+class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One former entry of a directory.
+
+    `id` is the number of the kept inode, or an otherwise unused inode number for a removed hard link.
+    `time_ns` is by the namenode's clock, and is greater than that of the name's previous version.
+    `attr` is the inode as it was just before. An open file may have changed since: use `attr_of`.
+    `ancestors` leads from the root to the parent.
+    `rank` is the bit length of the seconds for which the content had lived, or NO_DATA.
+    `stamp` is `age_clock` at that time.
+    `xattrs` are the extended attributes of an inode that is not a regular file.
+    """
+
+    id: InodeId
+    name: bytes
+    time_ns: int
+    reason: Reason
+    author: Author
+    attr: Attr
+    ancestors: tuple[Ancestor, ...]
+    rank: int
+    stamp: int
+    xattrs: tuple[tuple[bytes, bytes], ...] = ()
+
+    @property
+    def parent(self) -> InodeId:
+        return self.ancestors[-1].ino
+
+    @property
+    def path(self) -> bytes:
+        """The absolute path that it had."""
+        return b"/".join([*(one.name for one in self.ancestors), self.name])
+
+    @property
+    def owns_inode(self) -> bool:
+        """Whether the inode `id` exists, and is freed with this version."""
+        return self.attr.type is FileType.FILE and self.attr.ino == self.id
+
+
+class Held(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Sums over the sealed files of a project. Blocks that files share count once for each of them."""
+
+    files: int = 0
+    bytes: int = 0
+
+
+class AgeClock(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The time that has been counted towards the ages of versions, up to the wall clock time `seen_ns`."""
+
+    counted_ns: int = 0
+    seen_ns: int = 0
+
+
+decode: Final = msgspec.msgpack.Decoder(Version).decode
+_decode_held: Final = msgspec.msgpack.Decoder(Held).decode
+_decode_clock: Final = msgspec.msgpack.Decoder(AgeClock).decode
+
+
+def find(txn: ReadTxn, version_id: InodeId) -> Version | None:
+    if (key := txn.get(keys.version_id(version_id))) is None:
+        return None
+    if (data := txn.get(bytes(key))) is None:
+        raise DamagedMetadata(f"version {version_id} is indexed, but its record is missing")
+    return decode(data)
+
+
+def scan_name(txn: ReadTxn, parent: InodeId, name: bytes) -> Iterator[Version]:
+    """Yield the versions of one name, newest first."""
+    prefix = keys.versions_of(parent, name)
+    for _, data in txn.scan(prefix, prefix[:-1] + b"\1"):
+        yield decode(data)
+
+
+def scan_directory(txn: ReadTxn, parent: InodeId, after: bytes = b"") -> Iterator[Version]:
+    """Yield the versions in a live or removed directory by name, each name's newest first, after the name `after`."""
+    prefix = keys.versions_in(parent)
+    for _, data in txn.scan(prefix + after + b"\1" if after else prefix, prefix_end(prefix)):
+        yield decode(data)
+
+
+def next_parent(txn: ReadTxn, after: int = 0) -> InodeId | None:
+    """Return the lowest inode number above `after` of a directory that has versions, or None."""
+    found = next(txn.scan(keys.versions_in(InodeId(after + 1)), prefix_end(keys.VERSIONS)), None)
+    return None if found is None else keys.versioned_parent(found[0])
+
+
+def scan_project(txn: ReadTxn, project: InodeId) -> Iterator[Version]:
+    """Yield the versions that hold a project's data: the shortest-lived first, and among similar ones the oldest."""
+    for key, _ in txn.scan(keys.ranked_group(project, 0), keys.ranked_group(project, NO_DATA)):
+        yield _indexed(txn, key)
+
+
+def scan_expired(txn: ReadTxn, before: int) -> Iterator[Version]:
+    """Yield the versions whose `stamp` is below `before`. Of the others, it reads one key for each project and rank."""
+    start, end = keys.RANKED, prefix_end(keys.RANKED)
+    while True:
+        for key, _ in txn.scan(start, end):
+            if keys.ranked_stamp(key) >= before:
+                start = prefix_end(key[: keys.RANKED_GROUP_END])
+                break
+            yield _indexed(txn, key)
+        else:
+            return
+
+
+def _indexed(txn: ReadTxn, ranked_key: bytes) -> Version:
+    if (version := find(txn, version_id := InodeId(keys.last_number(ranked_key)))) is None:
+        raise DamagedMetadata(f"version {version_id} is indexed, but its record is missing")
+    return version
+
+
+def attr_of(txn: ReadTxn, version: Version) -> Attr | None:
+    """Return a version's attributes. A regular file has its extents and extended attributes under their `ino`.
+
+    Return None for a removed hard link whose file has been changed or freed since.
+    """
+    then = version.attr
+    if then.type is not FileType.FILE:
+        return then
+    if version.owns_inode:
+        return replace(records.named_attr(txn, version.id), nlink=1, parent=InodeId(0), ctime_ns=then.ctime_ns)
+    file = records.find_attr(txn, then.ino)
+    is_intact = file is not None and file.version == then.version and (file.nlink or is_kept(txn, file.ino))
+    return then if is_intact else None
+
+
+def is_kept(txn: ReadTxn, ino: InodeId) -> bool:
+    """Return whether a file without a name is a version."""
+    return txn.get(keys.version_id(ino)) is not None
+
+
+def is_settled(txn: ReadTxn) -> bool:
+    """Return whether the entries of all recursively removed trees have become versions. `unlink.reap` does that."""
+    return next(txn.scan(keys.REAPED, prefix_end(keys.REAPED)), None) is None
+
+
+def add(txn: Txn, version: Version) -> None:
+    key = keys.version(version.parent, version.name, version.time_ns)
+    txn.put(key, records.encode(version))
+    txn.put(keys.version_id(version.id), key)
+    txn.put(ranked_key(version), b"")
+
+
+def ranked_key(version: Version) -> bytes:
+    return keys.ranked(version.attr.project, version.rank, version.stamp, version.id)
+
+
+def drop(txn: Txn, version: Version) -> None:
+    """Delete a version. The garbage collector frees its file once that is closed, or the versions in its directory."""
+    txn.delete(keys.version(version.parent, version.name, version.time_ns))
+    txn.delete(keys.version_id(version.id))
+    txn.delete(ranked_key(version))
+    if version.attr.is_dir:
+        txn.delete(keys.reaped(version.id))
+        abandon(txn, version.id)
+    elif version.owns_inode and (file := records.named_attr(txn, version.id)).parent:
+        _count(txn, file, -1)
+        txn.put(keys.orphan(file.ino), content.FREED_IN_PART)
+
+
+def abandon(txn: Txn, directory: InodeId) -> None:
+    """Queue the versions in a removed directory for `drop_abandoned`, because no path leads to them any more."""
+    if has_versions(txn, directory):
+        records.put_state(txn, keys.abandoned(directory))
+
+
+def has_versions(txn: ReadTxn, directory: InodeId) -> bool:
+    prefix = keys.versions_in(directory)
+    return next(txn.scan(prefix, prefix_end(prefix)), None) is not None
+
+
+def drop_abandoned(txn: Txn, limit: int) -> int:
+    """Drop about `limit` versions in abandoned directories, and return 0 if nothing was left to do."""
+    done = 0
+    for number, _ in records.scan_state(txn, keys.ABANDONED):
+        for version in islice(scan_directory(txn, InodeId(number)), limit - done):
+            drop(txn, version)
+            done += 1
+        if done >= limit:
+            break
+        txn.delete(keys.abandoned(InodeId(number)))
+        done += 1
+    return done
+
+
+def seal(txn: Txn, file: Attr, parent: InodeId) -> None:
+    """Make the content of a kept file final. It must be closed."""
+    records.put_attr(txn, replace(file, parent=parent))
+    txn.delete(keys.orphan(file.ino))
+    _count(txn, file, 1)
+
+
+def _count(txn: Txn, file: Attr, sign: int) -> None:
+    """Move a file from the totals to what its project's versions hold, or back with a `sign` of -1."""
+    records.add_totals(txn, files=-sign, bytes=-sign * file.allocated)
+    held = get_held(txn, file.project)
+    if held.files + sign:
+        txn.put(keys.held(file.project), records.encode(Held(held.files + sign, held.bytes + sign * file.allocated)))
+    else:
+        txn.delete(keys.held(file.project))
+
+
+def get_held(txn: ReadTxn, project: InodeId) -> Held:
+    data = txn.get(keys.held(project))
+    return Held() if data is None else _decode_held(data)
+
+
+def scan_held(txn: ReadTxn) -> Iterator[tuple[InodeId, Held]]:
+    """Yield each project that has sealed files. It may have been removed; 0 is everything outside projects."""
+    for key, data in txn.scan(keys.HELD, prefix_end(keys.HELD)):
+        yield InodeId(keys.state_id(key)), _decode_held(data)
+
+
+def get_clock(txn: ReadTxn) -> AgeClock:
+    data = txn.get(keys.AGE_CLOCK)
+    return AgeClock() if data is None else _decode_clock(data)
+
+
+def age_clock(txn: ReadTxn, now_ns: int) -> int:
+    """Return the time by which versions age, in nanoseconds. A wrong wall clock cannot make them expire at once."""
+    clock = get_clock(txn)
+    return clock.counted_ns + max(0, min(now_ns - clock.seen_ns, STEP_MAX_NS))
+
+
+def advance_clock(txn: Txn, now_ns: int) -> None:
+    """Store `age_clock`. While there are versions, this must happen more often than every STEP_MAX_NS."""
+    txn.put(keys.AGE_CLOCK, records.encode(AgeClock(age_clock(txn, now_ns), now_ns)))
