@@ -142,6 +142,12 @@ class SourceChanged(Stale):
     code = "ESOURCE"
 
 
+class Evicted(DfsError):
+    """An automatic snapshot still lists the file, but its data was deleted to free space."""
+
+    code, errno, http_status = "EEVICTED", _errno.EIO, 410
+
+
 class WouldBlock(DfsError):
     """A file lock cannot be acquired because another owner holds a conflicting one."""
 

@@ -107,7 +107,16 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
         expires = "-" if one.expires_ns is None else format_time(one.expires_ns / 1e9)
         frees = "?" if one.frees is None else human(one.frees)
         created = format_time(one.created_ns / 1e9)
-        rows.append([on_one_line(one.name), one.kind, created, expires, frees, on_one_line(one.path)])
+        rows.append(
+            [
+                on_one_line(one.name),
+                one.kind + " (incomplete)" * one.incomplete,
+                created,
+                expires,
+                frees,
+                on_one_line(one.path),
+            ]
+        )
     invocation.lines(align(rows, "llllrl"))
 
 
@@ -128,7 +137,14 @@ def _rollback(args: argparse.Namespace, invocation: Invocation) -> None:
     report_rollback(invocation.namenode.rollback(args.path, args.names[0]), args, invocation)
 
 
+def report_missing(done: Restored, invocation: Invocation) -> None:
+    """Name each file whose data the snapshot has lost, and make the command fail."""
+    for path in done.missing:
+        invocation.report(OSError(errno.EIO, "not restored: its data was deleted from history to free space", path))
+
+
 def report_rollback(done: Restored, args: argparse.Namespace, invocation: Invocation) -> None:
+    report_missing(done, invocation)
     if args.json:
         invocation.json(done.as_json())
     elif not invocation.quiet:

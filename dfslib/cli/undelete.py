@@ -11,7 +11,7 @@ from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.moments import moment
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
-from dfslib.cli.snapshot import entries, snapshot_name
+from dfslib.cli.snapshot import entries, report_missing, snapshot_name
 from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 
@@ -49,6 +49,7 @@ def _restore(args: argparse.Namespace, invocation: Invocation) -> None:
         else:
             text = "not restored, it exists and differs: use --to PATH for another name, or --force to overwrite"
         raise FileExistsError(errno.EEXIST, text, target) from error
+    report_missing(done, invocation)
     if args.json:
         invocation.json(done.as_json())
     elif not invocation.quiet and done.restored:

@@ -411,6 +411,7 @@ class SnapshotInfo(Result, frozen=True):
     - `retains`: the directory below which it keeps old data: the root, or the project that contains `path`.
     - `frees`: the bytes that only this snapshot holds, or None if that was not requested or is not known yet.
     - `revision`: changes when a purge may have removed files from it.
+    - `incomplete`: it has lost the data of some files to free space, in a project in or around the listed directory.
     """
 
     id: int
@@ -422,6 +423,7 @@ class SnapshotInfo(Result, frozen=True):
     retains: str
     frees: int | None
     revision: int
+    incomplete: bool
 
 
 class NewSnapshot(SnapshotInfo, frozen=True):
@@ -480,6 +482,8 @@ class Restored(Result, frozen=True):
     kept: int
     removed: int
     saved_as: str | None
+    missing: tuple[str, ...] = ()
+    """The files that were not restored, because the snapshot has lost their data to free space."""
 
 
 class TokenInfo(Result, frozen=True):

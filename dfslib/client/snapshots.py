@@ -202,7 +202,9 @@ def run_steps(send: Callable[[str], RestoreBody], text: str, snapshot: bytes | N
     after = None
     while True:
         body = send("&".join(filter(None, [text, query(snapshot=snapshot, at=at, after=after)])))
-        results.append(Restored((body.snapshot,), body.restored, body.kept, body.removed, body.saved_as))
+        results.append(
+            Restored((body.snapshot,), body.restored, body.kept, body.removed, body.saved_as, tuple(body.missing))
+        )
         if body.after is None:
             return _total(results)
         snapshot, at, after = snapshot_name(body.snapshot), None, body.after
@@ -242,4 +244,5 @@ def _total(results: list[Restored]) -> Restored:
         sum(one.kept for one in results),
         sum(one.removed for one in results),
         next((one.saved_as for one in results if one.saved_as), None),
+        tuple(dict.fromkeys(path for one in results for path in one.missing)),
     )

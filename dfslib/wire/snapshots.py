@@ -33,6 +33,8 @@ class SnapshotBody(msgspec.Struct, frozen=True, kw_only=True):
     retains: str = "/"
     frees: int | None = None
     revision: int = 0
+    incomplete: bool = False
+    """Whether it has lost the data of files, to free space, in a project in or around the requested directory."""
 
 
 class SnapshotsBody(msgspec.Struct, frozen=True):
@@ -113,6 +115,8 @@ class RestoreBody(msgspec.Struct, frozen=True, kw_only=True):
     restored: int = 0
     kept: int = 0
     removed: int = 0
+    missing: list[str] = []
+    """The destinations of the files that were skipped, because the snapshot has lost their data to free space."""
     after: str | None = None
     saved_as: str | None = None
 

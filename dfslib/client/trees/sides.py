@@ -14,6 +14,7 @@ from typing import Protocol
 
 from dfslib.client.bodies import Sent
 from dfslib.client.results import FileInfo
+from dfslib.model import is_in_snapshot
 from dfslib.wire.trees import Metadata
 
 Status = stat_result | FileInfo
@@ -107,4 +108,5 @@ def above(path: str) -> Iterator[str]:
 def require_data(side: Side, path: str, found: Status | None) -> None:
     """Raise OSError(EIO) if an entry is a file whose content is lost."""
     if found is not None and side.is_lost(path, found):
-        raise OSError(errno.EIO, "its data is on no reachable datanode; see dfs status", side.place(path))
+        evicted = "was deleted from the snapshot to free space, or " if is_in_snapshot(found.st_ino) else ""
+        raise OSError(errno.EIO, f"its data {evicted}is on no reachable datanode; see dfs status", side.place(path))

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Final
 
 from dfslib.errors import InputOutput
-from dfslib.model import Attr, BlockId, FileType, InodeId, NodeId
+from dfslib.model import Attr, BlockId, FileType, InodeId, NodeId, is_in_snapshot
 from dfslib.namenode.cluster.membership.registry import Registry
 from dfslib.runtime.clocks import Clock
 from dfslib.tree import holders, keys, records, stripes
@@ -20,30 +20,46 @@ _POLLS: Final = 100
 
 
 class LostFiles:
-    """A file is lost if one of its blocks is on no reachable datanode, and cannot be computed from its stripe."""
+    """A file is lost if one of its blocks is on no reachable datanode, and cannot be computed from its stripe.
 
-    def __init__(self, engine: MetadataEngine, registry: Registry, clock: Clock) -> None:
+    So is a file in a snapshot for which `is_evicted` returns True.
+    """
+
+    def __init__(
+        self, engine: MetadataEngine, registry: Registry, clock: Clock, is_evicted: Callable[[ReadTxn, InodeId], bool]
+    ) -> None:
+        self._is_evicted = is_evicted
         self._engine = engine
         self._registry = registry
         self._clock = clock
 
     async def among(self, entries: Iterable[Attr]) -> list[InodeId] | None:
         """Return the lost files among `entries`, or None if the indexes show that the cluster has none at all."""
+        files = [attr.ino for attr in entries if attr.type is FileType.FILE]
+        old = [ino for ino in files if is_in_snapshot(ino)]
+        evicted = await asyncio.to_thread(self._engine.read, partial(self._evicted_of, old)) if old else []
         if self._engine.read(partial(_has_every_block, self._readable())):
-            return None
-        lost = [attr.ino for attr in entries if attr.type is FileType.FILE]
+            return evicted or None
+        lost = sorted(set(files).difference(evicted))
         for _ in range(_POLLS):
             is_final = not self._registry.may_come_back(self._clock.monotonic_s())
             lost = await self._lost_of(lost)
             if is_final or not lost:
                 break
             await asyncio.sleep(_POLL_S)
-        return lost
+        return [*evicted, *lost]
 
     async def require_none(self, sources: Iterable[Attr]) -> None:
         """Raise InputOutput if the source of a copy is lost, so that it never replaces a good file."""
-        if await self.among(sources):
+        if self._engine.read(partial(_has_every_block, self._readable())):
+            return  # the copy itself fails for an evicted file
+        if lost := await self.among(sources):
+            if self._engine.read(partial(self._evicted_of, lost)) == lost:
+                return
             raise InputOutput("cannot copy the file: its data is on no reachable datanode; see dfs status")
+
+    def _evicted_of(self, files: list[InodeId], txn: ReadTxn) -> list[InodeId]:
+        return [ino for ino in files if self._is_evicted(txn, ino)]
 
     def _readable(self) -> set[NodeId]:
         return {node.id for node in self._registry.readable(self._clock.monotonic_s())}

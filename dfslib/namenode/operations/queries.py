@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
-from dfslib.errors import InvalidArgument, NotFound
+from dfslib.errors import Evicted, InvalidArgument, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId, NodeId
 from dfslib.tree import records
 from dfslib.tree.content import read_some, require_whole
@@ -138,7 +138,11 @@ class ReadFiles(Query[dict[InodeId, tuple[list[Extent], BlockLocations]]], froze
         found = {}
         deferred_bytes_max = self.deferred_bytes_max
         for ino in self.files:
-            if (extents := records.few_extents(txn, ino, self.limit)) is not None:
+            try:
+                extents = records.few_extents(txn, ino, self.limit)
+            except Evicted:  # reading the file itself reports that
+                continue
+            if extents is not None:
                 found[ino] = extents, locate_blocks(txn, extents, deferred_bytes_max)
                 deferred_bytes_max -= sum(map(len, found[ino][1].deferred.values()))
         return found

@@ -122,6 +122,8 @@ class Progress(msgspec.Struct):
     restored: int = 0
     kept: int = 0
     removed: int = 0
+    missing: Sequence[bytes] = ()
+    """The paths at the destination of the files whose data the snapshot has lost."""
 
 
 class RestorePart(Operation, frozen=True):
@@ -168,6 +170,7 @@ class RestorePart(Operation, frozen=True):
             raise
         self.progress.restored, self.progress.kept = restore.restored, restore.kept
         self.progress.removed = restore.removed
+        self.progress.missing = [b"/".join([b"", *names, *path]) for path in restore.missing]
         return Done(None)
 
     def _in_snapshot(self, txn: Txn, attr: Attr) -> Attr:

@@ -48,6 +48,7 @@ from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.history.snapshots.freeing import free_all
 from dfslib.namenode.history.snapshots.measuring import Meter
+from dfslib.namenode.history.snapshots.view import is_evicted
 from dfslib.namenode.history.space.own_disk import OwnDisk
 from dfslib.namenode.history.space.snapshot_space import SnapshotSpace
 from dfslib.namenode.operations.by_path.paths import Paths
@@ -141,7 +142,7 @@ class Files:
         own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         callers, locker = Callers(engine, clients, context.ports.clock), Locker(engine, service, self.sessions)
-        lost = LostFiles(engine, registry, context.ports.clock)
+        lost = LostFiles(engine, registry, context.ports.clock, is_evicted)
         moves = Moves(engine, service, self.sessions, chance)
         files = FileService(service, paths, bodies, uploads, moves, undo, lost)
         webdav = WebDavCalls(engine, files, locker, blocks)

@@ -89,11 +89,15 @@ def _check_value(past: Past, key: bytes, row: Row) -> Iterator[Problem]:
     if row.value is None:
         return
     ino, where = InodeId(keys.owner(key)), f"in snapshot {past.snapshot.generation}"
+    if row.is_evicted and not past.snapshot.incomplete:
+        yield Problem(f"file has lost its data {where}, which is not marked as incomplete", ino)
     if key[:1] == keys.DENTRIES and records.find_attr(past, ino) is not None:
         dentry = records.decode_dentry(row.value)
         if (attr := records.find_attr(past, dentry.ino)) is None or attr.type is not dentry.type:
             yield Problem(f"entry {keys.name_of(key)!r} of inode {ino} has no matching inode {where}", dentry.ino)
-    elif key[:1] == keys.INODES and (attr := records.decode_attr(row.value)).type is FileType.FILE:
+    elif (
+        key[:1] == keys.INODES and not row.is_evicted and (attr := records.decode_attr(row.value)).type is FileType.FILE
+    ):
         covered = sum(extent.length for _, page in past.file(ino, attr.size).scan(0, attr.size) for extent in page)
         if covered != attr.allocated or attr.size > row.reach:
             yield Problem(f"file has {attr.allocated} allocated bytes, but extents of {covered} {where}", ino)

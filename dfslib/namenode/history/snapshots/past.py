@@ -8,11 +8,14 @@ from heapq import merge
 from itertools import groupby
 from typing import Final
 
+from dfslib.errors import Evicted
 from dfslib.model import BLOCK_SIZE, BlockId, Extent, InodeId
 from dfslib.namenode.history.snapshots import rows, shadows
 from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import ReadTxn
+
+EVICTED: Final = "its data was deleted from this automatic snapshot to free space; `dfs history` lists what is left"
 
 
 class Past:
@@ -51,7 +54,17 @@ class Past:
                 if (value := versions.at(self.snapshot.generation)) is not None:
                     yield versions.key, value
 
+    def is_evicted(self, ino: InodeId) -> bool:
+        """Return whether the snapshot has lost a file's data to free space."""
+        if not self.snapshot.incomplete:
+            return False
+        row = next(rows.scan(self._txn, keys.inode(ino), self.snapshot.generation), None)
+        return row is not None and row.is_evicted
+
     def file(self, ino: InodeId, size: int) -> PastFile:
+        """Return a file's pages. Raises Evicted."""
+        if self.is_evicted(ino):
+            raise Evicted(EVICTED)
         return PastFile(self._txn, self.snapshot, ino, size)
 
 

@@ -15,10 +15,12 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import CrossesProjects, Exists, NotPermitted, Stale
+from dfslib.errors import CrossesProjects, Evicted, Exists, NotPermitted, Stale
 from dfslib.model import CAPABILITY_XATTR, ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history.snapshots import numbers, restored_projects
+from dfslib.namenode.history.snapshots.past import EVICTED
 from dfslib.namenode.history.snapshots.saving import is_modified
+from dfslib.namenode.history.snapshots.view import is_evicted
 from dfslib.security.modes import LIST, READ, may, require
 from dfslib.tree import content, keys, projects, records
 from dfslib.tree.attrs import AttrChange, set_attrs
@@ -101,6 +103,8 @@ class Restore:
         self.path: tuple[bytes, ...] = ()
         """The relative path of the entry being restored."""
         self.restored = self.kept = self.removed = 0
+        self.missing: list[tuple[bytes, ...]] = []
+        """The relative paths of the files that were skipped, because the snapshot has lost their data."""
 
     def run(self, target: Location, position: Position | None) -> Position | None:
         """Restore the next entries, and return where to continue, or None at the end.
@@ -265,6 +269,12 @@ class Restore:
                 source.size,
                 source.mtime_ns,
             )
+            return
+        if source.type is FileType.FILE and is_evicted(self._txn, source.ino):
+            if not self._levels:
+                raise Evicted(EVICTED)
+            if self._stage is not Stage.FREEING:
+                self.missing.append(self.path)
             return
         if live is not None and self._has_export(live):
             raise NotPermitted("cannot replace a directory that contains an export: move or remove the export first")

@@ -34,7 +34,8 @@ class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The old `value` of a key, or None if the key did not exist.
 
     The row of a file's inode also has the file's `shadow`, or 0 if none was needed yet. `reach` is the largest size
-    of the file in this row and the earlier ones; no snapshot needs the bytes beyond it.
+    of the file in this row and the earlier ones; no snapshot needs the bytes beyond it. If it `is_evicted`, its
+    snapshots have lost the file's data, and its own size no longer counts for `reach` (space/evicting.py).
     """
 
     tag: int
@@ -43,6 +44,7 @@ class Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
     value: bytes | None
     reach: int = 0
     shadow: InodeId = InodeId(0)
+    is_evicted: bool = False
 
     @property
     def group(self) -> Group:

@@ -52,6 +52,10 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     expires_ns: int = 0
     superseded_ns: int = 0
     """When the next automatic snapshot was taken, or 0. Until about then, this one showed the current state."""
+    incomplete: tuple[InodeId, ...] = ()
+    """The projects of the files whose data it has lost to free space. 0 stands for everything outside projects."""
+    is_charged: bool = False
+    """Whether a client without admin rights took it, so that its data counts towards quotas."""
 
     @property
     def slot(self) -> int:

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, FileType, InodeId
+from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.history.snapshots import numbers, table
 from dfslib.namenode.history.snapshots.past import Past, PastFile
 from dfslib.namenode.history.snapshots.shown import Shown
@@ -29,6 +29,13 @@ SNAPSHOT_PREFIXES: Final = frozenset(bytes([kind, first]) for kind in _KINDS for
 """How the keys of the inodes from FIRST_SNAPSHOT_INODE on begin. No client may write them."""
 _REFERRER: Final = slice(keys.OWNER_END, keys.OWNER_END + 1)
 """The first byte of the inode number in an `r` key."""
+
+
+def is_evicted(txn: ReadTxn, number: InodeId) -> bool:
+    """Return whether a number belongs to a file in `.snapshots` whose data was deleted to free space."""
+    slot, _, ino = numbers.split(number)
+    snapshot = table.find_in_slot(txn, slot) if slot and is_in_snapshot(number) else None
+    return snapshot is not None and Past(txn, snapshot).is_evicted(ino)
 
 
 class SnapshotView:

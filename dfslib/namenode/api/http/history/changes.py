@@ -32,6 +32,7 @@ from dfslib.tree.operations.targets import naming
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
+from dfslib.wire.attributes import exact_text
 from dfslib.wire.params import Params
 from dfslib.wire.paths import check_name
 from dfslib.wire.snapshots import PurgeBody, RestoreBody, RestoreMode
@@ -39,6 +40,8 @@ from dfslib.wire.undecodable import UNDECODABLE
 
 _REQUEST_S: Final = 2.0
 """A request starts no further transaction after this time, so that no client or proxy times out."""
+_MISSING_MAX: Final = 1000
+"""Nor after it has found this many files whose data is missing, so that the answer stays small."""
 _RESUME_S: Final = 10.0
 _PURGES_MAX: Final = 16
 """Unfinished purges are remembered for this long, and up to this many. Others start again from the beginning."""
@@ -149,6 +152,7 @@ class HistoryChangeRoutes:
             raise InvalidArgument("the destination must not contain '..'")
         until_s = self._clock.monotonic_s() + _REQUEST_S
         restored = kept = removed = 0
+        missing: list[str] = []
         token = token or _Token(source.snapshot.generation, None, Stage.NORMAL)
         while token is not None:
             (_, position, stage), done = msgspec.structs.astuple(token), Progress()
@@ -167,15 +171,18 @@ class HistoryChangeRoutes:
                 token = _Token(token.generation, *((None, Stage.FREEING) if is_mirror else (position, Stage.TIGHT)))
                 continue
             restored, kept, removed = restored + done.restored, kept + done.kept, removed + done.removed
+            missing += [exact_text(one)[0] for one in done.missing]
             if done.position is not None:
                 token = _Token(token.generation, done.position, stage)
             else:
                 token = _Token(token.generation, None, Stage.TIGHT) if stage is Stage.FREEING else None
-            if token is None or self._clock.monotonic_s() >= until_s:
+            if token is None or self._clock.monotonic_s() >= until_s or len(missing) >= _MISSING_MAX:
                 break
             await self._paths.recall([part.place.target.path], is_deep=True)
         after = None if token is None else urlsafe_b64encode(msgspec.msgpack.encode(token)).decode()
-        return RestoreBody(snapshot=source.label.decode(), restored=restored, kept=kept, removed=removed, after=after)
+        return RestoreBody(
+            snapshot=source.label.decode(), restored=restored, kept=kept, removed=removed, missing=missing, after=after
+        )
 
     async def purge(self, request: web.Request) -> web.Response:
         path, query = await open_path(self._paths, request, is_deep=True)

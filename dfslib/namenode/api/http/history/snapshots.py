@@ -10,7 +10,7 @@ from typing import Final
 from aiohttp import web
 
 from dfslib.errors import AccessDenied, NotADirectory, NotFound
-from dfslib.model import Attr, InodeId
+from dfslib.model import ROOT, Attr, InodeId
 from dfslib.namenode.api.http.files.parsing import identity_of, open_path
 from dfslib.namenode.api.http.history.versions import Versions, by_names
 from dfslib.namenode.history.snapshots import table
@@ -24,9 +24,10 @@ from dfslib.namenode.operations.snapshots import DeleteSnapshot, TakeSnapshot, c
 from dfslib.transfer.answers import answer_json
 from dfslib.tree import keys, records
 from dfslib.tree.exports import scan_exports
-from dfslib.tree.lookup import path_of
+from dfslib.tree.lookup import is_below, path_of
 from dfslib.tree.operations.places import ByPath, followed
 from dfslib.tree.operations.targets import naming
+from dfslib.tree.projects import find_project
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.tree.unlink import reap
 from dfslib.wire import routes
@@ -113,7 +114,9 @@ class SnapshotRoutes:
             for snapshot in self._engine.read(table.read_all):
                 where = self._engine.read(partial(table.current_path, snapshot=snapshot))
                 if snapshot.generation in containing or (is_at_or_below(where, top) and may_reach(path, where)):
-                    found.append(self._engine.read(partial(_body, snapshot, sizes.get(snapshot.generation))))
+                    found.append(
+                        self._engine.read(partial(_body, snapshot, sizes.get(snapshot.generation), versions.live))
+                    )
                 await asyncio.sleep(0)
             if not found and versions.live is None:
                 raise NotFound
@@ -136,7 +139,7 @@ def may_reach(client: ClientPath, path: bytes) -> bool:
     return True
 
 
-def _body(snapshot: Snapshot, frees: int | None, txn: ReadTxn) -> SnapshotBody:
+def _body(snapshot: Snapshot, frees: int | None, top: Attr | None, txn: ReadTxn) -> SnapshotBody:
     path, path_bytes = exact_text(table.current_path(txn, snapshot))
     retains = path_of(txn, snapshot.project) if snapshot.project else None
     return SnapshotBody(
@@ -150,7 +153,16 @@ def _body(snapshot: Snapshot, frees: int | None, txn: ReadTxn) -> SnapshotBody:
         retains=exact_text(retains or b"/")[0],
         frees=frees,
         revision=table.get_head(txn).purges,
+        incomplete=any(_overlaps(txn, project, top) for project in snapshot.incomplete),
     )
+
+
+def _overlaps(txn: ReadTxn, project: InodeId, top: Attr | None) -> bool:
+    """Return whether `top` may have had files of a project, which is 0 for the files outside all projects."""
+    if top is None or top.project == project:
+        return True
+    is_outside = find_project(txn, project) is None
+    return not top.project and (is_outside or is_below(txn, project, {ROOT: False} | {top.ino: True}))
 
 
 def _hides_another(directory: Attr, name: bytes, txn: ReadTxn) -> bool:
@@ -165,5 +177,5 @@ def _describe_new(directory: InodeId, name: bytes, txn: ReadTxn) -> NewSnapshotB
     top = table.current_path(txn, snapshot)
     exports = (path_of(txn, ino) for ino, _ in scan_exports(txn))
     return NewSnapshotBody(
-        _body(snapshot, 0, txn), [exact_text(one)[0] for one in exports if one and is_at_or_below(one, top)]
+        _body(snapshot, 0, None, txn), [exact_text(one)[0] for one in exports if one and is_at_or_below(one, top)]
     )

@@ -40,6 +40,7 @@ class Steps {
         onStep();
         const step = await ask("POST", this.#url + (this.#after ? `&after=${encodeURIComponent(this.#after)}` : ""));
         for (const count of ["restored", "kept", "removed"]) this.#totals[count] += step[count];
+        this.#totals.missing.push(...step.missing);
         this.#totals.savedAs ||= step.saved_as;
         this.#after = step.after;
         if (!step.after) return true;
@@ -55,7 +56,9 @@ class Steps {
   }
 }
 
-const noTotals = () => ({ restored: 0, kept: 0, removed: 0, savedAs: null });
+const noTotals = () => ({ restored: 0, kept: 0, removed: 0, missing: [], savedAs: null });
+const missingNote = ({ missing }) => (missing.length
+  ? ` The data of ${counted(missing.length, "file")} was deleted from history to free space: ${missing.slice(0, 3).join(", ")}${missing.length > 3 ? ", …" : "."}` : "");
 const withoutStop = ({ message }) => message.replace(/\.$/, "");
 const subject = (path) => `“${path.length ? shown(path.at(-1)) : "/"}”`;
 
@@ -130,7 +133,7 @@ export function restore(items, { signal, areMissing = false }) {
         totals.kept++;
       }
     }
-    say(summary());
+    say(summary() + missingNote(totals));
   }
 
   const from = isOne ? `from the snapshot “${shown(first.source.label)}” to ${shownPath(first.path)}` : "to where it was";
@@ -148,7 +151,7 @@ export function rollBack(path, snapshot, signal) {
   async function act({ stopped, progress }) {
     try {
       const isDone = await steps.run(stopped, () => progress(`Rolling back… ${counts()} so far.`, true));
-      say(`${isDone ? "Rolled back" : "Stopped. The folder is only partly rolled back"}: ${counts()}.${saved()}`);
+      say(`${isDone ? "Rolled back" : "Stopped. The folder is only partly rolled back"}: ${counts()}.${saved()}${missingNote(totals)}`);
     } catch (error) {
       throw new Error(`Cannot finish the rollback: ${withoutStop(error)}. The folder may be partly rolled back.${saved()} Choose Roll back to continue.`);
     }
