@@ -434,6 +434,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "DFS_AUTO_SNAPSHOTS", _flag, "true", ("namenode",),
         "whether automatic snapshots are taken, until `dfs snapshot schedule --auto` has been used",
     ),
+    Setting("DFS_LOCK_MAX", _seconds, "366d", ("namenode",), "the longest lock that a snapshot can be given"),
     Setting("DFS_GARBAGE_DELAY", _seconds, "60", ("namenode",), "seconds that unused blocks are kept"),
     Setting(
         "DFS_SESSION_GRACE", _seconds, "60", ("namenode",),

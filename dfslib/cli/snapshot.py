@@ -1,4 +1,4 @@
-"""The `dfs snapshot` command: create, list, delete, compare and roll back snapshots, and purge files from them."""
+"""The `dfs snapshot` command: create, list, lock, delete, compare and roll back snapshots, and purge files."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from dfslib.cli import snapshot_schedule
+from dfslib.cli import snapshot_locks, snapshot_schedule
 from dfslib.cli.arguments import nonempty, period
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.invocation import Invocation, UsageError
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class _Action(NamedTuple):
-    """A subcommand. `operands` is its usage, with optional ones in brackets. `options` are those that only it takes."""
+    """A subcommand. `operands` is its usage, with optional ones in brackets. `options` are those that not all take."""
 
     run: Callable[[argparse.Namespace, Invocation], None]
     operands: str
@@ -44,7 +44,13 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("path", metavar="DIR", nargs="?", type=remote_path, help="a directory; for purge, any path")
     parser.add_argument("names", metavar="NAME", nargs="*", type=snapshot_name, default=[], help="a snapshot's name")
     parser.add_argument("--ttl", metavar="TIME", type=period, help="create: delete it after this time, such as 30d")
-    parser.add_argument("-y", "--yes", action="store_true", default=None, help="purge: do not ask for confirmation")
+    parser.add_argument(
+        "--lock",
+        metavar="TIME",
+        type=snapshot_locks.lock_or_off,
+        help="create, lock, schedule: no token can delete it for this time, such as 30d; for a schedule also `off`",
+    )
+    parser.add_argument("-y", "--yes", action="store_true", default=None, help="do not ask before a purge or long lock")
     snapshot_schedule.configure(parser)
     add_json(parser)
 
@@ -57,10 +63,16 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _usage_error(args: argparse.Namespace) -> str:
     """Return a usage error message, or "" if the arguments are valid."""
-    for name, action in _ACTIONS.items():
-        for option in action.options:
-            if name != args.action and getattr(args, option) is not None:
-                return f"--{option} applies only to: dfs snapshot {name}"
+    for option in (option for action in _ACTIONS.values() for option in action.options):
+        if option not in _ACTIONS[args.action].options and getattr(args, option) is not None:
+            names = (name for name, action in _ACTIONS.items() if option in action.options)
+            return f"--{option} applies only to: dfs snapshot {', '.join(names)}"
+    if args.lock == 0 and args.action != "schedule":
+        return "a snapshot's lock cannot be removed: `--lock off` applies only to the future snapshots of a schedule"
+    if args.lock and args.ttl and args.ttl < args.lock:
+        return "--ttl is shorter than --lock, but a locked snapshot cannot expire"
+    if args.action == "lock" and args.lock is None:
+        return "usage: dfs snapshot lock DIR NAME --lock TIME"
     operands = _ACTIONS[args.action].operands.split()
     required = sum(not operand.startswith("[") for operand in operands)
     is_swapped = any(name.startswith(("/", f"{SCHEME}/")) for name in args.names)
@@ -70,7 +82,18 @@ def _usage_error(args: argparse.Namespace) -> str:
 
 
 def _create(args: argparse.Namespace, invocation: Invocation) -> None:
-    report_snapshot(invocation.namenode.create_snapshot(args.path, args.names[0], ttl_s=args.ttl), args, invocation)
+    snapshot_locks.confirm(args.lock, invocation, is_confirmed=args.yes)
+    made = invocation.namenode.create_snapshot(args.path, args.names[0], ttl_s=args.ttl, lock_s=args.lock)
+    report_snapshot(made, args, invocation)
+
+
+def _lock(args: argparse.Namespace, invocation: Invocation) -> None:
+    snapshot_locks.confirm(args.lock, invocation, is_confirmed=args.yes)
+    locked = invocation.namenode.lock_snapshot(args.path, args.names[0], args.lock)
+    if args.json:
+        invocation.json(locked.as_json())
+    else:
+        snapshot_locks.report(locked, invocation)
 
 
 def report_snapshot(made: NewSnapshot, args: argparse.Namespace, invocation: Invocation) -> None:
@@ -80,7 +103,8 @@ def report_snapshot(made: NewSnapshot, args: argparse.Namespace, invocation: Inv
         invocation.json(made.as_json())
     elif not invocation.quiet:
         invocation.line(f"created {on_one_line(view_of(made.path, made.name))}")
-        if made.retains != made.path:
+        snapshot_locks.report(made, invocation)
+        if made.retains != made.path and made.locked_until_ns is None:
             kept = "the whole tree" if made.retains == "/" else f"the project {on_one_line(made.retains)}"
             invocation.write_error(
                 f"dfs: while it exists, deleted data is retained for {kept}, not only for {on_one_line(made.path)}"
@@ -102,22 +126,15 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
     if not snapshots:
         invocation.line("there are no snapshots")
         return
-    rows = [["NAME", "KIND", "CREATED", "EXPIRES", "FREES", "PATH"]]
+    rows = [["NAME", "KIND", "CREATED", "EXPIRES", "LOCKED UNTIL", "FREES", "PATH"]]
     for one in snapshots:
         expires = "-" if one.expires_ns is None else format_time(one.expires_ns / 1e9)
+        locked = "-" if one.locked_until_ns is None else format_time(one.locked_until_ns / 1e9)
         frees = "?" if one.frees is None else human(one.frees)
         created = format_time(one.created_ns / 1e9)
-        rows.append(
-            [
-                on_one_line(one.name),
-                one.kind + " (incomplete)" * one.incomplete,
-                created,
-                expires,
-                frees,
-                on_one_line(one.path),
-            ]
-        )
-    invocation.lines(align(rows, "llllrl"))
+        kind = one.kind + " (incomplete)" * one.incomplete
+        rows.append([on_one_line(one.name), kind, created, expires, locked, frees, on_one_line(one.path)])
+    invocation.lines(align(rows, "lllllrl"))
 
 
 def _remove(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -174,7 +191,8 @@ def _purge(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 _ACTIONS: Final = {
-    "create": _Action(_create, "DIR NAME", ("ttl",)),
+    "create": _Action(_create, "DIR NAME", ("ttl", "lock", "yes")),
+    "lock": _Action(_lock, "DIR NAME", ("lock", "yes")),
     "ls": _Action(_list, "[DIR]"),
     "rm": _Action(_remove, "DIR NAME"),
     "diff": _Action(_diff, "DIR OLD [NEW]"),
@@ -189,13 +207,15 @@ COMMAND = Command(
   dfs snapshot ls [/team]                   with the space that deleting each would free
   dfs snapshot diff /team v1 [v2]           what changed since v1, or from v1 to v2
   dfs snapshot rollback /team v1            make /team equal to v1; takes a snapshot first
+  dfs snapshot lock /team v1 --lock 30d     no token can delete it for 30 days; create takes --lock too
   dfs snapshot rm /team v1
   dfs snapshot purge /team/secret.key       remove files from all snapshots, for good
   dfs snapshot schedule /team --daily 30    take one every day, and keep 30
+  dfs snapshot schedule /team --lock 14d    lock each of its new snapshots
   dfs snapshot schedule [/team]             list the schedules
   dfs snapshot schedule --auto off          stop automatic snapshots; the existing ones expire
 
-rm, purge and changes of schedules need an admin token. To restore files, see dfs history and dfs undelete.""",
+rm, purge, locks and changes of schedules need an admin token. To restore files, see dfs history and dfs undelete.""",
     configure=_configure,
     run=_run,
 )

@@ -8,12 +8,13 @@ from typing import Final
 from dfslib.cli.arguments import whole_number
 from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.quoting import on_one_line
+from dfslib.cli.snapshot_locks import confirm, format_length
 from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 
 _KINDS: Final = ("hourly", "daily", "monthly")
 _KEPT_MAX: Final = 1800
-OPTIONS: Final = (*_KINDS, "remove", "auto")
+OPTIONS: Final = (*_KINDS, "remove", "auto", "lock", "yes")
 
 
 def configure(parser: argparse.ArgumentParser) -> None:
@@ -26,7 +27,8 @@ def configure(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace, invocation: Invocation) -> None:
     kept = {kind: count for kind in _KINDS if (count := getattr(args, kind)) is not None}
-    if problem := _usage_error(args, bool(kept)):
+    is_set = bool(kept) or args.lock is not None
+    if problem := _usage_error(args, is_set):
         raise UsageError(problem)
     note = ""
     if args.auto is not None:
@@ -36,21 +38,36 @@ def run(args: argparse.Namespace, invocation: Invocation) -> None:
     elif args.remove:
         invocation.namenode.remove_snapshot_schedule(args.path)
         note = "the schedule's snapshots stay until you delete them with `dfs snapshot rm`"
-    elif kept:
-        invocation.namenode.set_snapshot_schedule(args.path, **kept)
+    elif is_set:
+        confirm(args.lock, invocation, is_confirmed=args.yes)
+        invocation.namenode.set_snapshot_schedule(args.path, **kept, lock_s=args.lock)
+        if not args.json and not invocation.quiet:
+            _report_lock(args, invocation)
         if 0 in kept.values():
             note = "snapshots of a stopped kind stay until you delete them with `dfs snapshot rm`"
-    if args.json or not (kept or args.remove or args.auto):
+    if args.json or not (is_set or args.remove or args.auto):
         _list("/" if args.remove else args.path or "/", args.json, invocation)
     elif note and not invocation.quiet:
         invocation.line(note)
+
+
+def _report_lock(args: argparse.Namespace, invocation: Invocation) -> None:
+    """Say what a schedule's lock does, also if this command has only changed its numbers."""
+    if args.lock == 0:
+        invocation.line("new snapshots are not locked; the existing locks stay until they end")
+    for one in invocation.namenode.snapshot_schedules(args.path).schedules[:1]:  # its own precedes those below it
+        if one.lock_s:
+            invocation.line(
+                f"each new snapshot is locked for {format_length(one.lock_s)}, so the schedule keeps up to "
+                f"{one.most_kept}; nobody can delete a locked one, even if the cluster is full"
+            )
 
 
 def _usage_error(args: argparse.Namespace, has_numbers: bool) -> str:
     if args.auto is not None and (has_numbers or args.remove or args.path is not None):
         return "--auto applies to the whole tree: give it without DIR or other options"
     if args.remove and has_numbers:
-        return "--remove cannot be combined with --hourly, --daily or --monthly"
+        return "--remove cannot be combined with --hourly, --daily, --monthly or --lock"
     if (args.remove or has_numbers) and args.path is None:
         return "give the directory: dfs snapshot schedule DIR [OPTIONS]"
     return ""
@@ -65,12 +82,13 @@ def _list(path: str, as_json: bool, invocation: Invocation) -> None:
     if not found.schedules:
         invocation.line("there are no schedules")
         return
-    rows = [["HOURLY", "DAILY", "MONTHLY", "LAST", "STATE", "PATH"]]
+    rows = [["HOURLY", "DAILY", "MONTHLY", "LOCK", "LAST", "STATE", "PATH"]]
     for one in found.schedules:
         last = "-" if one.last_ns is None else format_time(one.last_ns / 1e9)
         state = "overdue" if one.overdue else "retrying" if one.problem else "ok"
-        rows.append([str(one.hourly), str(one.daily), str(one.monthly), last, state, on_one_line(one.path)])
-    invocation.lines(align(rows, "rrrlll"))
+        lock = format_length(one.lock_s) if one.lock_s else "-"
+        rows.append([str(one.hourly), str(one.daily), str(one.monthly), lock, last, state, on_one_line(one.path)])
+    invocation.lines(align(rows, "rrrllll"))
     for one in found.schedules:
         if one.problem:
             invocation.line(on_one_line(f"{one.path}: {one.problem}"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import TYPE_CHECKING, Final
 
+from dfslib.cli import snapshot_locks
 from dfslib.cli.arguments import period
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, UsageError
@@ -48,6 +49,12 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         type=period,
         help=f"with --snapshot: lifetime of the snapshot left at B, if B is in DFS (default: {_KEEP_DAYS}d)",
     )
+    parser.add_argument(
+        "--lock",
+        metavar="TIME",
+        type=period,
+        help="with --snapshot: lock the snapshot left at B, so that no token can delete it; needs an admin token for B",
+    )
     add_selection_arguments(parser)
     add_transfer_arguments(parser)
 
@@ -55,6 +62,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if problem := _usage_error(args):
         raise UsageError(problem)
+    snapshot_locks.confirm(args.lock, invocation, is_confirmed=args.dry_run)
     a, b = two_trees(invocation, args.a, args.b, may_be_new=True, lists_xattrs=args.archive)
     from dfslib.client.trees.comparing import Reading  # imported late to keep --help fast
     from dfslib.client.trees.copier import EmptySource, Mirroring
@@ -94,11 +102,14 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _usage_error(args: argparse.Namespace) -> str:
     if not args.snapshot:
-        return "--ttl and --keep require --snapshot" if args.ttl or args.keep else ""
+        return "--ttl, --keep and --lock require --snapshot" if args.ttl or args.keep or args.lock else ""
     if not args.a.startswith(SCHEME):  # otherwise /backup would be in DFS too, and be lost with it
         return "--snapshot needs a source in DFS: begin it with dfs:, as in dfs:/team"
-    if args.keep and not args.b.startswith(SCHEME):
-        return "--keep needs a destination in DFS: a local disk keeps only the latest state"
+    if (args.keep or args.lock) and not args.b.startswith(SCHEME):
+        option = "--keep" if args.keep else "--lock"
+        return f"{option} needs a destination in DFS: a local disk keeps only the latest state"
+    if args.keep and args.lock and args.keep < args.lock:
+        return "--keep is shorter than --lock, but a locked snapshot cannot expire"
     return ""
 
 
@@ -132,9 +143,14 @@ def _back_up(
         args.keep or _KEEP_DAYS * 86400,
         notify,
         lambda made: warn_of_exports(made, invocation),
+        args.lock,
     )
     outcome = back_up(a, b, transfer.options, mirroring, backup)
-    transfer.more.update(comparison=outcome.comparison, snapshot=outcome.snapshot, saved_as=outcome.saved_as)
+    saved = outcome.saved
+    transfer.more.update(comparison=outcome.comparison, snapshot=outcome.snapshot, saved_as=saved and saved.name)
+    if saved is not None and args.lock:
+        transfer.more["locked_until_ns"] = saved.locked_until_ns
+        snapshot_locks.report(saved, invocation)
     return outcome.summary
 
 

@@ -408,6 +408,7 @@ class SnapshotInfo(Result, frozen=True):
 
     - `kind`: `named`; `hourly`, `daily` or `monthly` from a schedule; `auto`; or `delete`, before a recursive delete.
     - `expires_ns`: when it deletes itself, if it was created with a lifetime.
+    - `locked_until_ns`: when its lock will end if there is no outage, or None if it is not locked.
     - `retains`: the directory below which it keeps old data: the root, or the project that contains `path`.
     - `frees`: the bytes that only this snapshot holds, or None if that was not requested or is not known yet.
     - `revision`: changes when a purge may have removed files from it.
@@ -420,6 +421,7 @@ class SnapshotInfo(Result, frozen=True):
     kind: str
     created_ns: int
     expires_ns: int | None
+    locked_until_ns: int | None
     retains: str
     frees: int | None
     revision: int
@@ -734,13 +736,16 @@ class Schedule(Result, frozen=True):
     """How many hourly, daily and monthly snapshots the directory `path` keeps.
 
     `last_ns` is when the schedule last ran. It is `overdue` if a snapshot is more than 15 minutes late, or the
-    directory was removed. `problem` says why the last attempt failed.
+    directory was removed. `problem` says why the last attempt failed. Each new snapshot is locked for `lock_s`
+    seconds, unless that is 0. `most_kept` is how many snapshots it keeps in the end, including the locked ones.
     """
 
     path: str
     hourly: int
     daily: int
     monthly: int
+    lock_s: int
+    most_kept: int
     last_ns: int | None
     overdue: bool
     problem: str

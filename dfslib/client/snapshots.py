@@ -91,16 +91,27 @@ class Snapshots:
         request = directory_request("GET", routes.SNAPSHOTS, path, query(sizes=sizes))
         return self.transport.call(request, list[SnapshotInfo], "snapshots")
 
-    def create_snapshot(self, path: RemotePath, name: str, *, ttl_s: int | None = None) -> NewSnapshot:
+    def create_snapshot(
+        self, path: RemotePath, name: str, *, ttl_s: int | None = None, lock_s: int | None = None
+    ) -> NewSnapshot:
         """Take a snapshot of a directory, readable at `path/.snapshots/name`. Raises FileExistsError for a used name.
 
         It has every file that was closed on any mount before the call. With `ttl_s`, it deletes itself after that time.
+        `lock_s` is as for `lock_snapshot`.
         """
-        request = directory_request("POST", routes.SNAPSHOTS, path, query(name=snapshot_name(name), ttl=ttl_s))
-        return new_snapshot_of(self.transport.call(request, dict))
+        text = query(name=snapshot_name(name), ttl=ttl_s, lock=lock_s)
+        return new_snapshot_of(self.transport.call(directory_request("POST", routes.SNAPSHOTS, path, text), dict))
+
+    def lock_snapshot(self, path: RemotePath, name: str, lock_s: int) -> SnapshotInfo:
+        """Lock a snapshot for `lock_s` seconds from now, or extend its lock. Needs an admin token.
+
+        This cannot be undone: until then, no token can delete the snapshot, purge from it or shorten the lock.
+        """
+        text = query(name=snapshot_name(name), lock=lock_s)
+        return self.transport.call(directory_request("PUT", routes.SNAPSHOTS, path, text), SnapshotInfo)
 
     def delete_snapshot(self, path: RemotePath, name: str) -> None:
-        """Delete a snapshot of a directory. Needs an admin token."""
+        """Delete a snapshot of a directory. Needs an admin token. Raises PermissionError if it is locked."""
         text = query(name=snapshot_name(name))
         self.transport.send(
             directory_request("DELETE", routes.SNAPSHOTS, path, text, repeat=Repeat.ALWAYS, done_codes=GONE)
@@ -124,7 +135,8 @@ class Snapshots:
     def purge(self, path: RemotePath) -> int:
         """Remove the files at or below `path` from every snapshot, for good, and return their number.
 
-        Live files stay. Needs an admin token.
+        Live files stay. Needs an admin token. If a locked snapshot has some of the files, the others are purged, and
+        PermissionError is raised.
         """
         request = directory_request("DELETE", routes.HISTORY, path, repeat=Repeat.ALWAYS)
         while not (body := self.transport.call(request, PurgeBody)).done:
@@ -136,13 +148,15 @@ class Snapshots:
         return self.transport.call(directory_request("GET", routes.SCHEDULES, path), Schedules)
 
     def set_snapshot_schedule(
-        self, path: RemotePath, *, hourly: int | None = None, daily: int | None = None, monthly: int | None = None
-    ) -> None:
+        self, path: RemotePath, *, hourly: int | None = None, daily: int | None = None, monthly: int | None = None,
+        lock_s: int | None = None,
+    ) -> None:  # fmt: skip
         """Set how many snapshots of each kind a directory keeps. Needs an admin token.
 
-        None leaves a kind unchanged. 0 stops it, and leaves its snapshots.
+        None leaves a kind unchanged. 0 stops it, and leaves its snapshots. Each snapshot from now on is locked for
+        `lock_s` seconds; 0 stops that, and None leaves it unchanged.
         """
-        text = query(hourly=hourly, daily=daily, monthly=monthly)
+        text = query(hourly=hourly, daily=daily, monthly=monthly, lock=lock_s)
         self.transport.send(directory_request("PUT", routes.SCHEDULES, path, text))
 
     def remove_snapshot_schedule(self, path: RemotePath) -> None:

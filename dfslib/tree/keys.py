@@ -75,6 +75,7 @@ have entries.
 | `Kc`                | AgeClock        | the clock by which versions age |
 | `Ss` ino            | Schedule        | a directory's snapshot schedule; the directory may be gone (schedules/) |
 | `sha`               | State           | the switch, pins and clock of automatic snapshots (schedules/automatic.py) |
+| `shc`               | Reading         | the clock of locks; it runs until the last lock has ended (lock_clock.py) |
 | `shh`               | Head            | the counters of history |
 | `shn`               | map             | the newest snapshot of each project; absent if there are no snapshots |
 | `shf` generation    | position in `D` | a deleted snapshot whose rows are being freed |
@@ -140,6 +141,7 @@ GENERATION: Final = b"skreading"
 HISTORY_HEAD: Final = b"shh"
 NEWEST_SNAPSHOTS: Final = b"shn"
 AUTOMATIC: Final = b"sha"
+LOCK_CLOCK: Final = b"shc"
 AGE_CLOCK: Final = b"Kc"
 
 INODES: Final = b"i"

@@ -20,7 +20,8 @@ class SnapshotBody(msgspec.Struct, frozen=True, kw_only=True):
     `kind` is `named`, `hourly`, `daily`, `monthly`, `auto`, or `delete` for an automatic one that precedes a recursive
     delete. It keeps the old versions of everything below `retains`: the root, or the project that contains `path`.
     `frees` is the size in bytes of the data that no other snapshot holds, or null if that is not known yet.
-    `revision` changes when a purge may have removed files from it.
+    `revision` changes when a purge may have removed files from it. While it is locked, `locked_until_ns` is when
+    the lock will end if there is no outage.
     """
 
     id: int
@@ -30,6 +31,7 @@ class SnapshotBody(msgspec.Struct, frozen=True, kw_only=True):
     kind: str
     created_ns: int
     expires_ns: int | None = None
+    locked_until_ns: int | None = None
     retains: str = "/"
     frees: int | None = None
     revision: int = 0

@@ -54,6 +54,7 @@ class Backup(NamedTuple):
     - `ttl_s`, `keep_s`: the lifetimes of the snapshots at the source and at a destination in DFS.
     - `notify`: called with a remark for the user.
     - `on_snapshot`: called for the new snapshot of the source.
+    - `lock_s`: the lock of the snapshot at a destination in DFS, if any.
     """
 
     rules: Sequence[Rule]
@@ -61,15 +62,16 @@ class Backup(NamedTuple):
     keep_s: int
     notify: Callable[[str], None]
     on_snapshot: Callable[[NewSnapshot], None]
+    lock_s: int | None = None
 
 
 class Outcome(NamedTuple):
-    """The result of a backup. `snapshot` was copied (None in a dry run), and `saved_as` was left at the destination."""
+    """The result of a backup. `snapshot` was copied (None in a dry run), and `saved` was left at the destination."""
 
     summary: Summary
     comparison: Comparison
     snapshot: str | None
-    saved_as: str | None = None
+    saved: NewSnapshot | None = None
 
 
 class _View(NamedTuple):
@@ -107,12 +109,17 @@ class _Directory:
                 found.append(view)
         return found
 
-    def create(self, name: str, ttl_s: int) -> tuple[NewSnapshot, _View]:
-        made = self.requests.create_snapshot(self.path, name, ttl_s=ttl_s)
+    def create(self, name: str, ttl_s: int, lock_s: int | None = None) -> tuple[NewSnapshot, _View]:
+        made = self.requests.create_snapshot(self.path, name, ttl_s=ttl_s, lock_s=lock_s)
         if (view := self.view(made, is_own=True)) is None:
             self.discard(name)
             raise OSError(errno.EEXIST, "cannot read its snapshots: rename the entry .snapshots in it", self.path)
         return made, view
+
+    def require_lockable(self, name: str, lock_s: int) -> None:
+        """Raise OSError if this token may not lock, or not for so long. `name` is that of no snapshot yet."""
+        with contextlib.suppress(FileNotFoundError):
+            self.requests.lock_snapshot(self.path, name, lock_s)
 
     def discard(self, name: str) -> None:
         """Delete a snapshot. Without an admin token it stays until its lifetime ends."""
@@ -167,6 +174,8 @@ class _Run:
             state, new = self._store.read(), self._named() if self._given else None
             plan = self._plan(state, self._source.find(state.held if state else ()), new)
             return Outcome(self._copy(self._a if new is None else new.tree, plan), plan.comparison, None)
+        if self._destination is not None and self._backup.lock_s:
+            self._destination.require_lockable(self._name, self._backup.lock_s)
         if self._b.status("", follow=True) is None:  # an archive's directory is private until it has its owner
             self._b.make_directory("", stat.S_IRWXU | (0 if self._options.archive else self._top_mode), parents=True)
         with backup_state.locked(self._b):
@@ -203,11 +212,11 @@ class _Run:
         name = new.name.rpartition("@")[0]
         if summary.failed:
             return Outcome(summary, plan.comparison, name)
-        self._complete(running, new)
+        saved = self._complete(running, new)
         for old in olds:
             if old is not new and old.held.is_own:
                 self._source.discard(old.name)
-        return Outcome(summary, plan.comparison, name, self._name if self._destination else None)
+        return Outcome(summary, plan.comparison, name, saved)
 
     # The snapshot to copy
 
@@ -357,13 +366,15 @@ class _Run:
             self._store.write(replace(running, is_known=False, run=f"{running.run}-void"))
             raise OSError(errno.EBUSY, "another sync has written to it meanwhile: run this one again", self._b.top)
 
-    def _complete(self, running: State, new: _View) -> None:
+    def _complete(self, running: State, new: _View) -> NewSnapshot | None:
+        """Record the finished run, and return the snapshot that it has left at a destination in DFS."""
         done = replace(running, held=(new.held,), is_known=True, is_complete=True)
         if self._destination is None:
             self._store.write(replace(done, top=self._top_identity()))
-        else:
-            _, saved = self._destination.create(self._name, self._backup.keep_s)
-            self._store.write(replace(done, saved=saved.held))
+            return None
+        made, saved = self._destination.create(self._name, self._backup.keep_s, self._backup.lock_s)
+        self._store.write(replace(done, saved=saved.held))
+        return made
 
 
 def _split(path: str) -> tuple[str, str]:

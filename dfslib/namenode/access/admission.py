@@ -122,14 +122,15 @@ class Authenticator:
 
     def vouches(self, request: web.Request) -> bool:
         """Return whether a server's request for a key needs no separate approval, because it came by the join port or
-        with an admin's credentials.
+        with an admin's credentials. While snapshots are locked, an admin token is not enough.
         """
         if self._policy.is_on_join_port(request):
             return True
         try:
-            return _is_admin(self._identify(request))
+            who = self._identify(request)
         except NoToken:  # it waits for an approval, as it would without a token
             return False
+        return _is_admin(who) and self.clients.may_risk_data(who)
 
     def _identify(self, request: web.Request) -> Principal:
         """Return the principal that the request's credentials prove. Raises NoToken.

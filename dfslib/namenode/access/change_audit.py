@@ -131,7 +131,11 @@ class _Recorded(Operation, frozen=True):
                 given = {name: value for name, value in values.items() if value is not None}
                 return {"action": "setattr" if size is None else "truncate", "path": path(inode), **given}
             case snapshots.TakeSnapshot(inode, name):
-                return {"action": "snapshot", "path": path(inode), "name": _text(name)}
+                lock = {"lock_s": operation.lock_ns // 10**9} if operation.lock_ns else {}
+                return {"action": "snapshot", "path": path(inode), "name": _text(name), **lock}
+            case snapshots.LockSnapshot(target, name, lock_ns):
+                lock = {"lock_s": lock_ns // 10**9}
+                return {"action": "lock-snapshot", "path": _text(target.raw), "name": _text(name), **lock}
             case snapshots.DeleteSnapshot(target, name):
                 return {"action": "delete-snapshot", "path": _text(target.raw), "name": _text(name)}
             case erasure.EnableErasure(inode, scheme, after_s, force):
@@ -139,8 +143,10 @@ class _Recorded(Operation, frozen=True):
                 return {"action": "ec-enable", "path": path(inode), **asked}
             case erasure.DisableErasure(inode):
                 return {"action": "ec-disable", "path": path(inode)}
-            case schedule.SetSchedule(inode, kept):
-                return {"action": "schedule", "path": path(inode), **{kind.value: n for kind, n in kept.items()}}
+            case schedule.SetSchedule(inode, kept, length_ns):
+                lock = {} if length_ns is None else {"lock_s": length_ns // 10**9}
+                counts = {kind.value: count for kind, count in kept.items()}
+                return {"action": "schedule", "path": path(inode), **counts, **lock}
             case schedule.RemoveSchedule(target):
                 return {"action": "delete-schedule", "path": _text(target.raw)}
             case schedule.SwitchAutomatic(on):

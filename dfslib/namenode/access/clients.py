@@ -21,7 +21,7 @@ from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
 from dfslib.security.modes import READ, require
 from dfslib.security.tokens import gateway_of, is_of_operator, read_token
-from dfslib.tree import keys, records
+from dfslib.tree import keys, lock_clock, records
 from dfslib.tree.immutable import clears_immutable
 from dfslib.tree.operations.attributes import NoteAccess
 from dfslib.tree.operations.contents import CopyRange
@@ -165,6 +165,16 @@ class Clients:
     def had_token(self) -> bool:
         """Whether a token was ever created."""
         return self._engine.read(are_required)
+
+    def may_risk_data(self, who: Principal) -> bool:
+        """Whether an admin may admit a server, or remove one that has the last replica of a block.
+
+        Either can destroy locked snapshots, so while a lock is in force it takes the cluster's key. In a cluster that
+        needs no tokens, nobody can be kept from it.
+        """
+        return who.is_trusted or not self._engine.read(
+            lambda txn: self._needs_token(txn) and lock_clock.read(txn).is_running
+        )
 
     def had_admin(self) -> bool:
         """Whether an admin token was ever created."""

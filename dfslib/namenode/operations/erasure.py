@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from dfslib.errors import Exported, InvalidArgument
+from dfslib.errors import Exported, InvalidArgument, NotPermitted
 from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, Attr
 from dfslib.namenode.operations.projects import live_directory
-from dfslib.tree import keys, records
+from dfslib.tree import keys, lock_clock, records
 from dfslib.tree.erasure_policy import Demands, Policy, default_scheme, find_policy, scan_policies
 from dfslib.tree.exports import find_export
 from dfslib.tree.lookup import path_of
@@ -57,6 +57,10 @@ class EnableErasure(Operation, frozen=True):
                 failures = "1 failure" if scheme.parity == 1 else f"{scheme.parity} failures"
                 raise InvalidArgument(
                     f"{scheme} survives {failures}, fewer than the present {present}: pass `--force` to accept that"
+                )
+            if lock_clock.read(txn).is_running:
+                raise NotPermitted(
+                    f"cannot lower the redundancy while snapshots are locked: {scheme} has too few parity shards"
                 )
             replaces = top.replication if replicas == REPLICATION_ALL else replicas
         if old is None:

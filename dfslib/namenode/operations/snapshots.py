@@ -1,4 +1,4 @@
-"""Operations on snapshots: take one, delete one, and restore from one."""
+"""Operations on snapshots: take one, lock one, delete one, and restore from one."""
 
 from __future__ import annotations
 
@@ -10,9 +10,19 @@ from typing import Final
 
 import msgspec
 
-from dfslib.errors import DfsError, Exists, InvalidArgument, NoSpace, NotADirectory, NotFound, NotPermitted, Stale
+from dfslib.errors import (
+    AccessDenied,
+    DfsError,
+    Exists,
+    InvalidArgument,
+    NoSpace,
+    NotADirectory,
+    NotFound,
+    NotPermitted,
+    Stale,
+)
 from dfslib.model import Attr, Rights, is_in_snapshot
-from dfslib.namenode.history.snapshots import numbers, table
+from dfslib.namenode.history.snapshots import locks, numbers, table
 from dfslib.namenode.history.snapshots.restoring import Position, Restore, Stage
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.namenode.operations.principal import Principal
@@ -51,7 +61,7 @@ def check_snapshot_name(name: bytes) -> None:
 
 
 class TakeSnapshot(Operation, frozen=True):
-    """Take a named snapshot of a directory. It expires after `ttl_ns`, unless that is 0.
+    """Take a named snapshot of a directory. It expires after `ttl_ns` and is locked for `lock_ns`, unless they are 0.
 
     Raises Exists if the directory has one of this name, NotPermitted for a user who does not own it, and NoSpace.
     """
@@ -60,8 +70,11 @@ class TakeSnapshot(Operation, frozen=True):
     name: bytes
     ttl_ns: int
     who: Principal
+    lock_ns: int = 0
 
     def run(self, txn: Txn, now_ns: int) -> Done:
+        if self.lock_ns and self.who.rights is not Rights.ADMIN:
+            raise AccessDenied("locking a snapshot needs an admin token")
         directory = snapshot_root(txn, self.inode)
         if self.who.user is not None and self.who.user.uid != directory.uid:
             raise NotPermitted("only the owner of a directory can take a snapshot of it")
@@ -72,29 +85,48 @@ class TakeSnapshot(Operation, frozen=True):
             raise NoSpace(
                 f"the cluster has {count} snapshots: an administrator must delete some with `dfs snapshot rm`"
             )
-        table.take(txn, directory, self.name, Kind.NAMED, now_ns, self.ttl_ns and now_ns + self.ttl_ns)
+        made = table.take(txn, directory, self.name, Kind.NAMED, now_ns, self.ttl_ns and now_ns + self.ttl_ns)
+        if self.lock_ns:
+            locks.lock(txn, made, self.lock_ns, now_ns)
         return Done(directory, created=True)
 
 
-class DeleteSnapshot(Operation, frozen=True):
-    """Delete the snapshot NAME or NAME@ID of the directory at `target`, which may have been removed.
+class LockSnapshot(Operation, frozen=True):
+    """Lock a snapshot for `lock_ns` from now, or extend its lock. Raises as `find_named` and `locks.lock`."""
 
-    Raises NotFound, and InvalidArgument if the name is ambiguous.
-    """
+    target: RequestPath
+    label: bytes
+    lock_ns: int
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        locks.lock(txn, find_named(txn, self.target, self.label), self.lock_ns, now_ns)
+        return Done(None)
+
+
+class DeleteSnapshot(Operation, frozen=True):
+    """Delete a snapshot. Raises as `find_named`, and NotPermitted if it is locked."""
 
     target: RequestPath
     label: bytes
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        path = canonical_path(txn, self.target)
-        found = [one for one in table.find_labelled(txn, self.label) if table.current_path(txn, one) == path]
-        if not found:
-            raise NotFound(f"the directory has no snapshot named {self.label.decode('utf-8', 'replace')!r}")
-        if len(found) > 1:
-            labels = ", ".join(sorted(one.label_with_id.decode() for one in found))
-            raise InvalidArgument(f"several snapshots have this name: give one of {labels}")
-        table.remove(txn, found[0].generation)
+        table.remove(txn, find_named(txn, self.target, self.label).generation)
         return Done(None)
+
+
+def find_named(txn: ReadTxn, target: RequestPath, label: bytes) -> Snapshot:
+    """Return the snapshot NAME or NAME@ID of the directory at `target`, which may have been removed.
+
+    Raises NotFound, and InvalidArgument if the name is ambiguous.
+    """
+    path = canonical_path(txn, target)
+    found = [one for one in table.find_labelled(txn, label) if table.current_path(txn, one) == path]
+    if not found:
+        raise NotFound(f"the directory has no snapshot named {label.decode('utf-8', 'replace')!r}")
+    if len(found) > 1:
+        labels = ", ".join(sorted(one.label_with_id.decode() for one in found))
+        raise InvalidArgument(f"several snapshots have this name: give one of {labels}")
+    return found[0]
 
 
 def snapshot_root(txn: ReadTxn, place: ByPath) -> Attr:

@@ -70,6 +70,7 @@ from dfslib.namenode.wiring.context import NodeContext
 from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
+from dfslib.tree import lock_clock
 
 _COLLECT_EVERY_S: Final = 2
 
@@ -80,7 +81,7 @@ class Files:
     ) -> None:
         settings, chance, stamp = context.settings, context.ports.chance, context.stamps.now
         wall_ns, monotonic_s = context.ports.clock
-        engine = TreeEngine(store.engine)
+        engine = TreeEngine(store.engine, context.replication)
         registry, trust, cluster = peers.registry, peers.trust, durability.recovery.cluster
         writer, deferral, clients, limits = blocks.writer, blocks.deferral, peers.clients, peers.limits
         self.sessions: Final = Sessions(
@@ -174,13 +175,13 @@ class Files:
         drop_boxes = DropBoxes(files, limits, settings["DFS_BODY_TIMEOUT"])
         locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, context.ports.clock)
         marker = Marker(engine, service, self.sessions.quotas_changed)
-        snapshots = SnapshotRoutes(engine, paths, service, meter.sizes)
+        snapshots = SnapshotRoutes(engine, paths, service, meter.sizes, settings["DFS_LOCK_MAX"])
         history = HistoryChangeRoutes(engine, paths, service, undo, context.ports.clock)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
             *snapshots.routes(),
-            *ScheduleRoutes(engine, paths, service, self.scheduler, undo).routes(),
+            *ScheduleRoutes(engine, paths, service, self.scheduler, undo, settings["DFS_LOCK_MAX"]).routes(),
             *ErasureRoutes(engine, paths, service, blocks).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *history.routes(),
@@ -200,6 +201,8 @@ class Files:
         context.jobs.add("metadata space", own_disk.run_once, every_s=0.5)
         context.jobs.add("automatic snapshots", undo.take_periodic, every_s=2)
         context.jobs.add("snapshot expiry", undo.expire, every_s=2)
+        ticker = lock_clock.Ticker(store.engine, context.ports.clock)
+        context.jobs.add("lock clock", ticker.run_once, every_s=lock_clock.CHECK_EVERY_S)
         context.jobs.add("schedules", self.scheduler.run_once, every_s=2)
         context.jobs.add("sessions", self.sessions.tick, every_s=0.5)
         context.jobs.add("WebDAV locks", locker.run_once, every_s=1)

@@ -8,6 +8,7 @@ from urllib.parse import quote
 import pytest
 from selenium.webdriver.common.keys import Keys
 
+from dfslib.client.namenode import HttpNameNode
 from tests.cluster.api.test_proxies import start  # noqa: F401
 from tests.cluster.harness.browser import needs_browser
 from tests.cluster.harness.history_page import admin, guarded, use_phone, visit  # noqa: F401
@@ -209,7 +210,7 @@ def test_the_snapshot_of_a_removed_folder_is_browsed_and_restored(visit, admin):
         ("rights=rw&uid=1000", {"Restore"}),
         ("rights=rw&uid=1001", {"Restore", "Take snapshot", "Roll back"}),
         ("rights=rw&path=/rights", {"Restore", "Take snapshot", "Roll back"}),
-        ("rights=admin", {"Restore", "Take snapshot", "Roll back", "Delete", "Set schedule", "Turn on"}),
+        ("rights=admin", {"Restore", "Take snapshot", "Roll back", "Lock", "Delete", "Set schedule", "Turn on"}),
     ],
 )
 def test_only_permitted_actions_are_offered(visit, admin, guarded, query, offered):
@@ -411,3 +412,21 @@ def test_a_proxy_with_a_path_prefix(visit, admin, guarded, start):
     page.act("Restore")
     page.confirm()
     assert admin.read("/proxied/f") == b"old"
+
+
+def test_a_snapshot_and_a_schedule_are_locked(visit, make_cluster):
+    cluster = make_cluster(1, DFS_AUTO_SNAPSHOTS="false")
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.mkdir("/team")
+        dfs.create_snapshot("/team", "audit")
+        page = visit("#snapshots/team", token=None, url=cluster.url)
+        page.act("Lock", "audit")
+        page.confirm()
+        page.shows("#snapshot-list", "locked until")
+        assert page.buttons("#snapshot-list") & {"Extend lock", "Delete"} == {"Extend lock"}
+        dfs.set_snapshot_schedule("/team", daily=2, lock_s=14 * 86400)
+        page = visit("#snapshots/team", token=None, url=cluster.url)
+        page.shows("#schedules", "Locks for 14 days")
+        page.push("#set-schedule")
+        page.confirm()
+        assert dfs.snapshot_schedules().schedules[0].lock_s == 14 * 86400

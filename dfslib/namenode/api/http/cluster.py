@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from aiohttp import web
 
-from dfslib.errors import InvalidArgument, NotFound
+from dfslib.errors import AccessDenied, InvalidArgument, NotFound
 from dfslib.model import NodeId
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.blocks.layer import BlockLayer
@@ -161,6 +161,7 @@ class ClusterRoutes:
 
     async def approve(self, request: web.Request) -> web.Response:
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_APPROVE))
+        self._require_key_if_locked(request, "approving a server")
         await self._acceptance.approve(params.required("node").decode("utf-8", "replace"))
         return await self.nodes(request)
 
@@ -168,10 +169,19 @@ class ClusterRoutes:
         """Remove a datanode and reject all its future requests."""
         params = Params(request.rel_url.raw_query_string, allowed("POST", routes.CLUSTER_REVOKE))
         node = self._named(params, also_away=True)
-        await self._removal.revoke(node, by_force=params.flag("force"))
+        if by_force := params.flag("force"):
+            self._require_key_if_locked(request, "revoking a server by force")
+        await self._removal.revoke(node, by_force=by_force)
         await self._overview.services.revoked(node)
         self._repair.changed()
         return await self.nodes(request)
+
+    def _require_key_if_locked(self, request: web.Request, action: str) -> None:
+        if not self._acceptance.clients.may_risk_data(principal_of(request)):
+            raise AccessDenied(
+                f"{action} needs the cluster's key while snapshots are locked, so that a stolen token cannot destroy "
+                "their data: add `--data-dir FOLDER` on the namenode's host, or `--secret-file FILE`"
+            )
 
     async def restore(self, request: web.Request) -> web.Response:
         """Restore an empty namenode now, from all datanodes that have registered or from the one at the URL `from`."""

@@ -62,7 +62,7 @@ class Acceptance:
         self._approvals = registry.approvals
         self._waiting = registry.waiting
         self._now_ns, self._monotonic = trust.clock
-        self._clients = clients
+        self.clients: Final = clients
         self._policy = policy
         self._approved_addresses: dict[NodeId, str] = {}
         """The addresses of approved servers that have not joined yet, for approvals that are kept only in memory (the
@@ -73,7 +73,7 @@ class Acceptance:
     def _is_closed(self) -> bool:
         """Whether new servers need the secret or an approval."""
         needs_approval = self._policy.needs_approval
-        return self.trust.has_secret or (self._clients.had_token() if needs_approval is None else needs_approval)
+        return self.trust.has_secret or (self.clients.had_token() if needs_approval is None else needs_approval)
 
     async def enrol(self, node: NodeId, address: str, *, is_vouched: bool) -> EnrolAnswer:
         """Issue a key to a server. With `is_vouched`, the request counts as an approval, unless the server was revoked.

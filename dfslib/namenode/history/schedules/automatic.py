@@ -126,7 +126,7 @@ def plan_expiry(txn: ReadTxn, now_ns: int, default: bool) -> Expiry | None:
 
     def is_expired(one: Snapshot) -> bool:
         if not one.is_automatic:
-            return may_expire and 0 < one.expires_ns <= now_ns
+            return may_expire and 0 < one.expires_ns <= now_ns and not table.is_locked(txn, one)
         own_now_ns = now_ns - state.uncounted_ns.get(one.generation, 0)
         is_needed = one.kind is Kind.AUTO and is_kept(one.created_ns, one.superseded_ns, own_now_ns)
         return not is_needed and one.generation not in pinned

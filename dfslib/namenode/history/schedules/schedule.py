@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from dfslib.errors import InvalidArgument, NoSpace, NotFound
 from dfslib.model import InodeId
 from dfslib.namenode.history.schedules import automatic
-from dfslib.namenode.history.schedules.retention import HOUR_NS, MINUTE_NS, dated_name
-from dfslib.namenode.history.snapshots import table
+from dfslib.namenode.history.schedules.retention import DAY_NS, HOUR_NS, MINUTE_NS, dated_name
+from dfslib.namenode.history.snapshots import locks, table
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.namenode.operations.snapshots import ADMIN_MAX, UNPRIVILEGED_MAX, canonical_path, snapshot_root
 from dfslib.tree import keys, records
@@ -30,6 +30,7 @@ from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 KINDS: Final = (Kind.HOURLY, Kind.DAILY, Kind.MONTHLY)
 KEPT_MAX: Final = ADMIN_MAX - UNPRIVILEGED_MAX
 """The snapshots that all schedules together may keep: the part of the table that only administrators can fill."""
+_PERIOD_NS: Final = {Kind.HOURLY: HOUR_NS, Kind.DAILY: DAY_NS, Kind.MONTHLY: 28 * DAY_NS}
 _LATE_NS: Final = 15 * MINUTE_NS
 """A snapshot is overdue after this time. It is enough to evict a stuck mount and try again."""
 
@@ -43,14 +44,23 @@ class Series(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Schedule(msgspec.Struct, frozen=True, array_like=True):
-    """The schedule of `directory`, whose path was `path` at its last snapshot."""
+    """The schedule of `directory`, whose path was `path` at its last snapshot.
+
+    Each new snapshot is locked for `lock_ns`, unless that is 0.
+    """
 
     directory: InodeId
     path: bytes
     series: dict[Kind, Series]
+    lock_ns: int = 0
 
     def kept(self, kind: Kind) -> int:
         return self.series[kind].kept if kind in self.series else 0
+
+    @property
+    def most_kept(self) -> int:
+        """How many snapshots it keeps in the end. Locked ones stay beyond the number of their kind."""
+        return sum(max(one.kept, -(-self.lock_ns // _PERIOD_NS[kind])) for kind, one in self.series.items())
 
     def due(self, now_ns: int) -> list[Kind]:
         """Return the kinds that have no snapshot for the present hour, day or month.
@@ -84,7 +94,7 @@ def take_due(txn: Txn, directory: InodeId, flushed: bytes, now_ns: int) -> list[
     """Take the snapshots that are due, delete the oldest beyond their number, and return the new ones.
 
     Nothing happens unless the directory is still at the path `flushed`. A snapshot of an empty directory replaces no
-    older one. Raises NoSpace if the table is full.
+    older one, and a locked one stays until a run after the end of its lock. Raises NoSpace if the table is full.
     """
     schedule = _find(txn, directory)
     if schedule is None or live_path(txn, schedule) != flushed:
@@ -97,23 +107,27 @@ def take_due(txn: Txn, directory: InodeId, flushed: bytes, now_ns: int) -> list[
         surplus = older[: max(0, len(older) + 1 - series[kind].kept)]
         if surplus and records.is_empty(txn, directory):
             continue
+        surplus = [one for one in surplus if not table.is_locked(txn, one)]
         for one in surplus:
             table.remove(txn, one.generation)
         if not surplus and (count := table.get_head(txn).snapshots) >= ADMIN_MAX:
             raise NoSpace(f"the cluster has {count} snapshots: delete some with `dfs snapshot rm`")
-        taken.append(table.take(txn, records.get_directory(txn, directory), dated_name(kind, now_ns), kind, now_ns))
-    txn.put(keys.schedule(directory), records.encode(Schedule(directory, flushed, series)))
+        made = table.take(txn, records.get_directory(txn, directory), dated_name(kind, now_ns), kind, now_ns)
+        taken.append(locks.lock(txn, made, schedule.lock_ns, now_ns) if schedule.lock_ns else made)
+    txn.put(keys.schedule(directory), records.encode(replace(schedule, path=flushed, series=series)))
     return taken
 
 
 class SetSchedule(Operation, frozen=True):
     """Set how many snapshots of these kinds a directory keeps. 0 stops a kind, and leaves its snapshots.
 
+    `lock_ns` is the lock of the snapshots that it takes from now on: 0 for none, or None to leave that as it is.
     It replaces the schedule of a removed directory that had the same path. Raises InvalidArgument, NotADirectory.
     """
 
     inode: ByPath
     kept: Mapping[Kind, int]
+    lock_ns: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         directory = snapshot_root(txn, self.inode)
@@ -126,9 +140,11 @@ class SetSchedule(Operation, frozen=True):
         for other in read_all(txn):
             if other.path == path and live_path(txn, other) is None:
                 txn.delete(keys.schedule(other.directory))
-        txn.put(keys.schedule(directory.ino), records.encode(Schedule(directory.ino, path, series)))
-        if (total := sum(one.kept(kind) for one in read_all(txn) for kind in KINDS)) > KEPT_MAX:
-            raise InvalidArgument(f"all schedules together would keep {total} snapshots; the limit is {KEPT_MAX}")
+        lock_ns = self.lock_ns if self.lock_ns is not None else old.lock_ns if old else 0
+        txn.put(keys.schedule(directory.ino), records.encode(Schedule(directory.ino, path, series, lock_ns)))
+        if (total := sum(one.most_kept for one in read_all(txn))) > KEPT_MAX:
+            why = ", because each stays until its lock ends" if lock_ns else ""
+            raise InvalidArgument(f"all schedules together would keep {total} snapshots{why}; the limit is {KEPT_MAX}")
         return Done(None)
 
 

@@ -6,6 +6,8 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, TypeVar
 
+from dfslib.model import REPLICATION_ALL
+from dfslib.namenode.history.snapshots.locks import require_replication_kept
 from dfslib.namenode.history.snapshots.saving import save_old_values
 from dfslib.namenode.history.snapshots.view import SNAPSHOT_PREFIXES, SnapshotView
 from dfslib.tree.quotas import count_usage
@@ -15,16 +17,18 @@ from dfslib.tree.transactions.history import History
 T = TypeVar("T")
 
 
-def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False) -> T:
+def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False, replication: int = REPLICATION_ALL) -> T:
     """Run a transaction that may change the tree, and then the steps that follow from what it has written.
 
     It sees the entries named `.snapshots` only if it works `by_path`, where they can lead to the source of a copy. A
-    mount may already have acknowledged the creation of an entry with that name.
+    mount may already have acknowledged the creation of an entry with that name. `replication` is the cluster's
+    default.
     """
     txn.show_snapshots(SnapshotView(txn.initial, by_path), SNAPSHOT_PREFIXES)
     result = fn(txn)
     txn.show_snapshots(txn.initial, frozenset())
-    save_old_values(txn)
+    if changed := save_old_values(txn):
+        require_replication_kept(txn, changed, replication)
     count_usage(txn)
     return result
 
@@ -35,8 +39,9 @@ class TreeEngine:
     Work that only moves data between blocks, or fills the store from a checkpoint, uses the engine below it.
     """
 
-    def __init__(self, engine: MetadataEngine) -> None:
+    def __init__(self, engine: MetadataEngine, replication: int = REPLICATION_ALL) -> None:
         self._engine = engine
+        self._replication = replication
 
     def read(self, fn: Callable[[ReadTxn], T]) -> T:
         return self._engine.read(lambda txn: fn(SnapshotView(txn)))
@@ -46,7 +51,7 @@ class TreeEngine:
 
     def transact(self, fn: Callable[[Txn], T], by: object = None) -> Coroutine[Any, Any, T]:
         kind = Short if isinstance(fn, Short) else partial
-        return self._engine.transact(kind(change_tree, fn, by_path=by is None), by)
+        return self._engine.transact(kind(change_tree, fn, by_path=by is None, replication=self._replication), by)
 
     async def adopt(self, number: int, writes: Writes) -> None:
         await self._engine.adopt(number, writes)

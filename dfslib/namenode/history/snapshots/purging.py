@@ -8,9 +8,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from dfslib.errors import NotPermitted
 from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.history.snapshots import rows, table
 from dfslib.namenode.history.snapshots.locating import live_directories
+from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.past import Past
 from dfslib.namenode.history.snapshots.rows import Row, Versions
 from dfslib.tree import keys, records
@@ -128,8 +130,12 @@ def _walk(txn: ReadTxn, directory: InodeId, names: Sequence[bytes]) -> _Entry | 
 def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
     """Remove files from all snapshots, under all their names. Return how many were in any, and those left to do.
 
-    A file's inode and the entry that led to it go last, so that an interrupted purge can find it again.
+    A file's inode and the entry that led to it go last, so that an interrupted purge can find it again. Raises
+    NotPermitted if a locked snapshot has one of the files.
     """
+    locked = LockedFiles(txn)
+    if (holder := next(filter(None, (locked.holder(file.ino) for file in files)), None)) is not None:
+        raise NotPermitted(f"the purge has stopped at a file that it cannot remove: {table.describe_lock(txn, holder)}")
     head, count, left = table.get_head(txn), 0, _NAMES_MAX
     rest: list[File] = []
     for index, file in enumerate(files):

@@ -6,7 +6,7 @@ snapshot costs one comparison, and a key that has changed before costs one looku
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from operator import attrgetter
 from typing import Final
 
@@ -23,10 +23,13 @@ _KINDS: Final = frozenset(keys.INODES + keys.DENTRIES + keys.NAMES + keys.XATTRS
 """The first bytes of the keys that snapshots read. In each, the inode that owns the key follows."""
 
 
-def save_old_values(txn: Txn) -> None:
-    """Save what the snapshots need of everything that the transaction has changed so far."""
+def save_old_values(txn: Txn) -> Collection[int]:
+    """Save what the snapshots need of everything that the transaction has changed so far.
+
+    Return the changed inodes that are old enough to be in a snapshot.
+    """
     if not (newest := table.get_newest(txn)):
-        return
+        return ()
     last = max(newest.values()).last_inode.to_bytes(8, "big")
     changed: dict[int, list[bytes]] = {}
     for key in txn.writes:
@@ -34,6 +37,7 @@ def save_old_values(txn: Txn) -> None:
             changed.setdefault(keys.owner(key), []).append(key)
     for ino, written in changed.items():
         _save_inode(txn, InodeId(ino), written, newest)
+    return changed
 
 
 def _save_inode(txn: Txn, ino: InodeId, written: Sequence[bytes], newest: Mapping[InodeId, Newest]) -> None:

@@ -11,10 +11,11 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import NoSpace
+from dfslib.errors import NoSpace, NotPermitted
 from dfslib.model import NAME_MAX, Attr, InodeId
 from dfslib.namenode.history.snapshots import numbers
-from dfslib.tree import keys, records
+from dfslib.runtime.clocks import format_utc
+from dfslib.tree import keys, lock_clock, records
 from dfslib.tree.lookup import path_of
 from dfslib.tree.projects import is_complete
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
@@ -56,6 +57,8 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """The projects of the files whose data it has lost to free space. 0 stands for everything outside projects."""
     is_charged: bool = False
     """Whether a client without admin rights took it, so that its data counts towards quotas."""
+    lock_end_ns: int = 0
+    """The reading of the lock clock at which its lock ends (tree/lock_clock.py), or 0."""
 
     @property
     def slot(self) -> int:
@@ -178,14 +181,34 @@ def take(txn: Txn, directory: Attr, name: bytes, kind: Kind, now_ns: int, expire
 
 
 def put(txn: Txn, snapshot: Snapshot) -> None:
-    """Store a snapshot's record. Only its times may change after `take`."""
+    """Store a snapshot's record. Only its times and its lock (locks.py) may change after `take`."""
     txn.put(keys.snapshot(snapshot.slot), records.encode(snapshot))
 
 
+def is_locked(txn: ReadTxn, snapshot: Snapshot) -> bool:
+    return bool(snapshot.lock_end_ns) and lock_clock.read(txn).holds(snapshot.lock_end_ns)
+
+
+def locked_until_ns(txn: ReadTxn, snapshot: Snapshot) -> int | None:
+    """Return the wall clock time at which a snapshot's lock is expected to end, or None if it is not locked."""
+    return lock_clock.read(txn).date_ns(snapshot.lock_end_ns) if is_locked(txn, snapshot) else None
+
+
+def describe_lock(txn: ReadTxn, snapshot: Snapshot) -> str:
+    """Describe a locked snapshot for an error message."""
+    until = format_utc(lock_clock.read(txn).date_ns(snapshot.lock_end_ns))
+    return f"the snapshot {snapshot.name.decode()!r} is locked until {until}"
+
+
 def remove(txn: Txn, generation: int) -> None:
-    """Delete a snapshot if it exists, and queue the freeing of what only it holds (freeing.py)."""
+    """Delete a snapshot if it exists, and queue the freeing of what only it holds (freeing.py).
+
+    Raises NotPermitted if it is locked. No other code deletes a snapshot.
+    """
     if (snapshot := find(txn, generation)) is None:
         return
+    if is_locked(txn, snapshot):
+        raise NotPermitted(f"{describe_lock(txn, snapshot)}: no token can delete it before then")
     txn.delete(keys.snapshot(snapshot.slot))
     txn.delete(keys.snapshot_name(snapshot.name, snapshot.slot))
     txn.put(keys.unfreed(generation), b"")

@@ -461,4 +461,6 @@ def _apply_access(txn: Txn, volume: Volume) -> None:
 
 def _end_cloning(txn: Txn, volume: Volume) -> None:
     if volume.cloning is not None and volume.cloning.is_temporary:
-        table.remove(txn, volume.cloning.snapshot)
+        snapshot = table.find(txn, volume.cloning.snapshot)
+        if snapshot is not None and not table.is_locked(txn, snapshot):
+            table.remove(txn, snapshot.generation)

@@ -27,7 +27,7 @@ from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, Rem
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.recalls import Change, Held
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.snapshots import DeleteSnapshot, Progress, RestorePart, TakeSnapshot
+from dfslib.namenode.operations.snapshots import DeleteSnapshot, LockSnapshot, Progress, RestorePart, TakeSnapshot
 from dfslib.namenode.operations.volumes.changes import VolumeOperation
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.acl import ACCESS_XATTR
@@ -111,6 +111,7 @@ EXAMPLES: dict[type, Operation] = {
     RemoveQuota: RemoveQuota(PROJECT),
     RemoveProject: RemoveProject(PROJECT, list),
     TakeSnapshot: TakeSnapshot(TOP, b"second", 0, ANYBODY),
+    LockSnapshot: LockSnapshot(TOP.target, b"first", 10**9),
     DeleteSnapshot: DeleteSnapshot(TOP.target, b"first"),
     RestorePart: RestorePart(
         ByPath(parse_target("/.snapshots/first/one"), places.unfollowed),

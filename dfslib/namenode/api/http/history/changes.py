@@ -11,13 +11,14 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, QuotaExceeded, Stale
+from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, NotPermitted, QuotaExceeded, Stale
 from dfslib.model import InodeId
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
 from dfslib.namenode.api.http.history.versions import Version, Versions, by_names
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots import purging, table
+from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.restoring import Position, Stage
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
@@ -58,6 +59,19 @@ class _Token(msgspec.Struct, frozen=True, array_like=True):
 class _Purge(msgspec.Struct):
     search: purging.Search
     files: int = 0
+    lock: str = ""
+    """Describes a lock because of which files were skipped."""
+
+    def step(self, txn: ReadTxn) -> list[purging.File]:
+        """Return the next files, except those that a locked snapshot has."""
+        files = self.search.step(txn)
+        locked, free = LockedFiles(txn), []
+        for file in files:
+            if (holder := locked.holder(file.ino)) is None:
+                free.append(file)
+            else:
+                self.lock = table.describe_lock(txn, holder)
+        return free
 
     def record(self, count: int, rest: list[purging.File]) -> None:
         self.files += count
@@ -193,13 +207,16 @@ class HistoryChangeRoutes:
             if purge is None or now_s - ended_s > _RESUME_S:
                 purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
             while not purge.search.is_done and self._clock.monotonic_s() < now_s + _REQUEST_S:
-                if files := self._engine.read(purge.search.step):
+                if files := self._engine.read(purge.step):
                     purge.record(*await self._engine.transact(partial(purging.purge, files=files)))
                 await asyncio.sleep(0)
         if not purge.search.is_done:
             self._suspend(raw, purge)
         else:
             await self._paths.until_snapshots_expire()
+            if purge.lock:
+                others = f"; other files purged: {purge.files}" if purge.files else ""
+                raise NotPermitted(f"cannot purge files from a locked snapshot: {purge.lock}{others}", path.target.text)
         return answer_json(PurgeBody(purge.files, purge.search.is_done))
 
     def _suspend(self, path: bytes, purge: _Purge) -> None:

@@ -8,7 +8,7 @@ from aiohttp import web
 
 from dfslib.errors import InvalidArgument, NotFound
 from dfslib.namenode.api.http.files.parsing import open_path
-from dfslib.namenode.api.http.history.snapshots import canonical, context_of, may_reach
+from dfslib.namenode.api.http.history.snapshots import canonical, context_of, lock_ns_of, may_reach
 from dfslib.namenode.api.http.history.versions import Versions
 from dfslib.namenode.history.schedules.schedule import KEPT_MAX, KINDS, RemoveSchedule, SetSchedule, SwitchAutomatic
 from dfslib.namenode.history.schedules.scheduler import Scheduler, ScheduleStatus
@@ -31,8 +31,15 @@ from dfslib.wire.schedules import ScheduleBody, SchedulesBody
 
 class ScheduleRoutes:
     def __init__(
-        self, engine: MetadataEngine, paths: Paths, service: Service, scheduler: Scheduler, undo: Undo
+        self,
+        engine: MetadataEngine,
+        paths: Paths,
+        service: Service,
+        scheduler: Scheduler,
+        undo: Undo,
+        lock_max_s: float,
     ) -> None:
+        self._lock_max_s = lock_max_s
         self._engine = engine
         self._paths = paths
         self._service = service
@@ -59,7 +66,8 @@ class ScheduleRoutes:
         path, query = await open_path(self._paths, request)
         params = Params(query, allowed("PUT", routes.SCHEDULES))
         with naming(path.target.text):
-            await self._service.run(_change_of(path, params), context_of(request, path, params))
+            change = _change_of(path, params, lock_ns_of(params, self._lock_max_s, least_s=0))
+            await self._service.run(change, context_of(request, path, params))
         return web.Response(status=204)
 
     async def delete(self, request: web.Request) -> web.Response:
@@ -70,13 +78,13 @@ class ScheduleRoutes:
         return web.Response(status=204)
 
 
-def _change_of(path: ClientPath, params: Params) -> Operation:
+def _change_of(path: ClientPath, params: Params, lock_ns: int | None) -> Operation:
     kept = {kind: count for kind in KINDS if (count := params.number(kind, 0, KEPT_MAX)) is not None}
     if params.raw("auto") is None:
-        if not kept:
-            raise InvalidArgument("nothing to set: give hourly, daily, monthly or auto")
-        return SetSchedule(ByPath(path.target, followed), kept)
-    if kept or path.target.path.names:
+        if not kept and lock_ns is None:
+            raise InvalidArgument("nothing to set: give hourly, daily, monthly, lock or auto")
+        return SetSchedule(ByPath(path.target, followed), kept, lock_ns)
+    if kept or lock_ns is not None or path.target.path.names:
         raise InvalidArgument("'auto' applies to the whole tree: give it without a directory or other parameters")
     return SwitchAutomatic(params.flag("auto"))
 
@@ -89,6 +97,8 @@ def _body(status: ScheduleStatus) -> ScheduleBody:
         hourly=schedule.kept(Kind.HOURLY),
         daily=schedule.kept(Kind.DAILY),
         monthly=schedule.kept(Kind.MONTHLY),
+        lock_s=schedule.lock_ns // 10**9,
+        most_kept=schedule.most_kept,
         last_ns=max(one.taken_ns for one in schedule.series.values()) or None,
         overdue=status.is_overdue,
         problem=status.problem,

@@ -1,4 +1,4 @@
-"""`/snapshots`: creates, lists and deletes snapshots."""
+"""`/snapshots`: creates, lists, locks and deletes snapshots."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import AccessDenied, NotADirectory, NotFound
+from dfslib.errors import AccessDenied, InvalidArgument, NotADirectory, NotFound
 from dfslib.model import ROOT, Attr, InodeId
 from dfslib.namenode.api.http.files.parsing import identity_of, open_path
 from dfslib.namenode.api.http.history.versions import Versions, by_names
@@ -20,7 +20,13 @@ from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.operations.snapshots import DeleteSnapshot, TakeSnapshot, check_snapshot_name
+from dfslib.namenode.operations.snapshots import (
+    DeleteSnapshot,
+    LockSnapshot,
+    TakeSnapshot,
+    check_snapshot_name,
+    find_named,
+)
 from dfslib.transfer.answers import answer_json
 from dfslib.tree import keys, records
 from dfslib.tree.exports import scan_exports
@@ -46,8 +52,14 @@ Sizes = Callable[[], Awaitable[Mapping[int, int]]]
 """Returns the bytes that deleting each snapshot would free, by generation, as far as that is known."""
 
 
-async def _no_sizes() -> Mapping[int, int]:
-    return {}
+def lock_ns_of(params: Params, max_s: float, least_s: int = 1) -> int | None:
+    """Return the parameter `lock`. Nobody can undo a lock, so only the namenode's settings can raise its limit."""
+    if (lock_s := params.number("lock", least_s, _TTL_MAX_S)) is not None and lock_s > max_s:
+        raise InvalidArgument(
+            f"a lock of {lock_s / 86_400:g} days is longer than the limit of {max_s / 86_400:g} days: "
+            "choose a shorter one, or raise DFS_LOCK_MAX on the namenode"
+        )
+    return None if lock_s is None else lock_s * 10**9
 
 
 def context_of(request: web.Request, path: ClientPath, params: Params) -> Context:
@@ -57,7 +69,8 @@ def context_of(request: web.Request, path: ClientPath, params: Params) -> Contex
 
 
 class SnapshotRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, sizes: Sizes = _no_sizes) -> None:
+    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, sizes: Sizes, lock_max_s: float) -> None:
+        self._lock_max_s = lock_max_s
         self._engine = engine
         self._paths = paths
         self._service = service
@@ -65,19 +78,25 @@ class SnapshotRoutes:
 
     def routes(self) -> list[web.RouteDef]:
         path = routes.SNAPSHOTS + r"{path:(?:/[\s\S]*)?}"
-        return [web.get(path, self.list_all), web.post(path, self.create), web.delete(path, self.delete)]
+        return [
+            web.get(path, self.list_all),
+            web.post(path, self.create),
+            web.put(path, self.lock),
+            web.delete(path, self.delete),
+        ]
 
     async def create(self, request: web.Request) -> web.Response:
         path, query = await open_path(self._paths, request, is_deep=True)
         return await self.take(request, path, Params(query, allowed("POST", routes.SNAPSHOTS)))
 
     async def take(self, request: web.Request, path: ClientPath, params: Params) -> web.Response:
-        """Take the snapshot that the parameters `name` and `ttl` describe."""
+        """Take the snapshot that the parameters `name`, `ttl` and `lock` describe."""
         name, ttl_s = params.required("name"), params.number("ttl", 1, _TTL_MAX_S) or 0
+        lock_ns = lock_ns_of(params, self._lock_max_s) or 0
         check_snapshot_name(name)
         await self._finish_deletes()
         with naming(path.target.text):
-            take = TakeSnapshot(ByPath(path.target, followed), name, ttl_s * 10**9, path.who)
+            take = TakeSnapshot(ByPath(path.target, followed), name, ttl_s * 10**9, path.who, lock_ns)
             directory = (await self._service.run(take, context_of(request, path, params))).done.attr
             assert directory is not None
             body = self._engine.read(partial(_describe_new, directory.ino, name))
@@ -91,6 +110,18 @@ class SnapshotRoutes:
             if not self._engine.read(lambda txn: any(records.scan_state(txn, keys.DETACHED))):
                 return
             await self._engine.transact(lambda txn: reap(txn, _REAP_ENTRIES, self._service.now_ns()))
+
+    async def lock(self, request: web.Request) -> web.Response:
+        path, query = await open_path(self._paths, request)
+        params = Params(query, allowed("PUT", routes.SNAPSHOTS))
+        name = params.required("name")
+        if (lock_ns := lock_ns_of(params, self._lock_max_s)) is None:
+            raise InvalidArgument("parameter 'lock' is missing: give the length of the lock in seconds")
+        with naming(path.target.text):
+            await self._service.run(LockSnapshot(path.target, name, lock_ns), context_of(request, path, params))
+            return answer_json(
+                self._engine.read(lambda txn: _body(find_named(txn, path.target, name), None, None, txn))
+            )
 
     async def delete(self, request: web.Request) -> web.Response:
         path, query = await open_path(self._paths, request)
@@ -142,6 +173,7 @@ def may_reach(client: ClientPath, path: bytes) -> bool:
 def _body(snapshot: Snapshot, frees: int | None, top: Attr | None, txn: ReadTxn) -> SnapshotBody:
     path, path_bytes = exact_text(table.current_path(txn, snapshot))
     retains = path_of(txn, snapshot.project) if snapshot.project else None
+    locked_until_ns = table.locked_until_ns(txn, snapshot)
     return SnapshotBody(
         id=snapshot.generation,
         name=snapshot.name.decode(),
@@ -149,7 +181,8 @@ def _body(snapshot: Snapshot, frees: int | None, top: Attr | None, txn: ReadTxn)
         path_bytes=path_bytes,
         kind=snapshot.kind,
         created_ns=snapshot.created_ns,
-        expires_ns=snapshot.expires_ns or None,
+        expires_ns=max(snapshot.expires_ns, locked_until_ns or 0) if snapshot.expires_ns else None,
+        locked_until_ns=locked_until_ns,
         retains=exact_text(retains or b"/")[0],
         frees=frees,
         revision=table.get_head(txn).purges,

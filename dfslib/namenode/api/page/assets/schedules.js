@@ -6,24 +6,30 @@ import { pathOf, shownPath, urlOf, when } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
 import { ask } from "./requests.js";
 import { isAdmin } from "./session.js";
-import { badge, labelled, update } from "./widgets.js";
+import { badge, choice, labelled, update } from "./widgets.js";
 
 const SERIES = { hourly: "Hourly", daily: "Daily", monthly: "Monthly" };
 const SUGGESTED = { hourly: 24, daily: 30, monthly: 6 };
+const DAY_S = 86400;
+export const LOCKS = { [DAY_S]: "1 day", [7 * DAY_S]: "1 week", [30 * DAY_S]: "30 days", [90 * DAY_S]: "90 days" };
 
+const lockLength = (seconds) => LOCKS[seconds] ?? `${(seconds / DAY_S).toLocaleString([], { maximumSignificantDigits: 3 })} days`;
 const text = (schedule) => shownPath(pathOf(schedule));
 
 function edit(path, schedule, signal) {
   const fields = Object.keys(SERIES).map((name) => element("input", { name, type: "number", min: 0, step: 1, required: true, value: schedule[name] }));
+  const lockS = schedule.lock_s ?? 0;
+  const lock = choice("lock", { [lockS]: lockLength(lockS), ...LOCKS, 0: "No lock" }, String(lockS));
 
   async function act() {
     if (!fields.some(({ value }) => value > 0)) throw new Error("Keep at least one snapshot.");
-    await ask("PUT", urlOf("schedules", path, fields.map(({ name, value }) => `${name}=${Number(value)}`).join("&")));
+    await ask("PUT", urlOf("schedules", path, [...fields, lock].map(({ name, value }) => `${name}=${Number(value)}`).join("&")));
   }
 
   return question({ title: `Schedule of ${shownPath(path)}`, verb: "Save", signal, act },
     ...fields.map((field) => labelled(`${SERIES[field.name]} snapshots to keep`, field)),
-    element("p", { className: "faint" }, "Older snapshots beyond these numbers are deleted. With 0, that kind is no longer taken, and its snapshots stay."));
+    labelled("Lock each new snapshot for", lock),
+    element("p", { className: "faint" }, "Older snapshots beyond these numbers are deleted. With 0, that kind is no longer taken, and its snapshots stay. Nobody can delete a locked snapshot, even if the cluster is full."));
 }
 
 function remove(schedule, signal) {
@@ -62,7 +68,7 @@ export function schedulesCard(path, signal, onChange) {
   }
 
   const cells = (schedule) => [
-    element("span", { className: "name" }, text(schedule), schedule.overdue && badge("Overdue", "warn")),
+    element("span", { className: "name" }, text(schedule), schedule.overdue && badge("Overdue", "warn"), schedule.lock_s > 0 && badge(`Locks for ${lockLength(schedule.lock_s)}`, "good")),
     ...Object.keys(SERIES).map((name) => schedule[name].toLocaleString()),
     element("span", {}, schedule.last_ns ? when(schedule.last_ns / 1e9) : "Not yet", schedule.problem && element("span", { className: "name error" }, schedule.problem)),
     isAdmin ? rowActions(

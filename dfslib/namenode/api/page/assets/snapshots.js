@@ -9,7 +9,7 @@ import { encode, isWithin, pathOf, shownPath, size, urlOf, viewOf, when } from "
 import { Records, rowActions, rowButton } from "./records.js";
 import { ask } from "./requests.js";
 import { rollBack } from "./restores.js";
-import { schedulesCard } from "./schedules.js";
+import { LOCKS, schedulesCard } from "./schedules.js";
 import { isAdmin, mayWriteTo, seesEverything, uid } from "./session.js";
 import { choice, labelled } from "./widgets.js";
 
@@ -41,6 +41,19 @@ function create(path, signal) {
     labelled("Name", name), labelled("Expires after", lifetime), !isAdmin && element("p", { className: "faint" }, "Only an administrator can delete it."));
   name.select();
   return asked;
+}
+
+function lock(snapshot, signal) {
+  const length = choice("lock", LOCKS, String(7 * DAY_S));
+
+  async function act() {
+    const locked = await ask("PUT", urlOf("snapshots", pathOf(snapshot), `name=${exactLabel(snapshot)}&lock=${length.value}`));
+    say(`The snapshot “${snapshot.name}” is locked until ${when(locked.locked_until_ns / 1e9)}.`);
+  }
+
+  return question({ title: `Lock the snapshot “${snapshot.name}”?`, verb: "Lock", isDangerous: true, signal, act },
+    labelled("From now, for", length),
+    element("p", {}, "Until then nobody can delete it or shorten the lock, even if the cluster is full. This cannot be undone."));
 }
 
 function remove(snapshot, signal) {
@@ -85,13 +98,14 @@ export function showSnapshots(path, signal) {
       element("span", { className: "name" }, element("bdi", {}, snapshot.name)),
       element("span", { className: "name" }, isOfSubfolder ? element("a", { href: viewOf(root, "snapshots") }, shownPath(root)) : shownPath(root)),
       element("span", {}, takenAt(snapshot), snapshot.expires_ns && element("small", {}, `until ${when(snapshot.expires_ns / 1e9)}`)),
-      kindOf(snapshot),
+      element("span", {}, kindOf(snapshot), snapshot.locked_until_ns && element("small", {}, `locked until ${when(snapshot.locked_until_ns / 1e9)}`)),
       ...(seesEverything ? [snapshot.frees === null ? "Not known yet" : size(snapshot.frees)] : []),
       rowActions(
         rowButton("Browse", about, () => browse(folder, snapshot)),
         rowButton("Changes", about, () => showChanges(folder, snapshot, signal)),
         !take.hidden && !isOfSubfolder && rowButton("Roll back", about, thenReload(() => rollBack(path, snapshot, signal))),
-        isAdmin && rowButton("Delete", about, thenReload(() => remove(snapshot, signal)), "danger"),
+        isAdmin && rowButton(snapshot.locked_until_ns ? "Extend lock" : "Lock", about, thenReload(() => lock(snapshot, signal))),
+        isAdmin && !snapshot.locked_until_ns && rowButton("Delete", about, thenReload(() => remove(snapshot, signal)), "danger"),
       ),
     ];
   }
