@@ -129,7 +129,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     `version` changes whenever the content does, and never repeats.
     `allocated` counts the bytes that extents cover, excluding holes.
-    `parent` is set only for directories, and `target` only for symbolic links.
+    `parent` is set only for directories and for the files that hold history, and `target` only for symbolic links.
     `immutable`, for files only, forbids all changes to the content and attributes.
     `btime_ns` is the birth time, or 0 for an inode from before format 8 or in an export.
     `acl` (see tree/acls.py), `default_acl` and `capability` (`security.capability`) are empty if absent. They are
@@ -163,6 +163,11 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def is_dir(self) -> bool:
         return self.type is FileType.DIRECTORY
+
+    @property
+    def is_sealed(self) -> bool:
+        """Whether this is the closed file of a version (tree/versions.py), which clients must see as freed."""
+        return not self.nlink and self.parent != 0 and self.ino < FIRST_SNAPSHOT_INODE
 
     @property
     def unprivileged_mode(self) -> int:

@@ -537,12 +537,12 @@ class VFS:
     async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None:
         self._require_removable(parent, name)
         await self._revalidation.check_path(caller, (parent, name))
-        await self._naming.unlink(parent, name)
+        await self._naming.unlink(caller, parent, name)
 
     async def rmdir(self, caller: Caller, parent: InodeId, name: bytes) -> None:
         self._require_removable(parent, name)
         await self._revalidation.check_path(caller, (parent, name))
-        await self._naming.rmdir(parent, name)
+        await self._naming.rmdir(caller, parent, name)
 
     async def rename(
         self, caller: Caller, parent: InodeId, name: bytes, new_parent: InodeId, new_name: bytes, flags: int

@@ -52,7 +52,7 @@ def set_attrs(txn: Txn, ino: InodeId, change: AttrChange, now_ns: int) -> Attr:
 def note_access(txn: Txn, ino: InodeId, atime_ns: int) -> None:
     """Set a file's atime after a read, leaving its ctime unchanged. Do nothing if the file no longer exists."""
     attr = records.find_attr(txn, ino)
-    if attr is not None and not is_in_snapshot(ino):
+    if attr is not None and not attr.is_sealed and not is_in_snapshot(ino):
         records.put_attr(txn, replace(attr, atime_ns=atime_ns))
 
 

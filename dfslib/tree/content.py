@@ -167,7 +167,7 @@ def release_content(txn: Txn, orphans: Sequence[InodeId], limit: int) -> InodeId
     if unfinished is not None:
         own = [edit for edit in edits if edit.ino == unfinished]
         freed = sum(extents.allocated(extents.in_pages(one.old)) - extents.allocated(one.new) for one in own)
-        file = records.get_attr(txn, unfinished)
+        file = records.named_attr(txn, unfinished)
         records.put_attr(txn, replace(file, allocated=file.allocated - freed, version=file.version + 1))
         txn.put(keys.orphan(unfinished), FREED_IN_PART)
     if grown := extents.store(txn, edits):

@@ -143,7 +143,7 @@ def end_change(txn: Txn, project: InodeId) -> None:
 def scan_orphans(txn: ReadTxn, project: InodeId) -> Iterator[Attr]:
     """Yield the project's files that have no name."""
     for number, _ in records.scan_state(txn, keys.ORPHANS):
-        if (attr := records.get_attr(txn, InodeId(number))).project == project:
+        if (attr := records.named_attr(txn, InodeId(number))).project == project:
             yield attr
 
 

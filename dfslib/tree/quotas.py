@@ -28,7 +28,7 @@ from dfslib.wire.quotas import UNLIMITED, Amount, ClaimQuota
 _SPARE_DIVISOR: Final = 100
 _LIVE_END: Final = keys.inode(InodeId(FIRST_SNAPSHOT_INODE))
 _NOTHING: Final = Usage()
-_counted: Final = attrgetter("project", "allocated", "nlink")
+_counted: Final = attrgetter("project", "allocated", "nlink", "parent")
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True):
@@ -42,7 +42,9 @@ _decode_grant: Final = msgspec.msgpack.Decoder(Grant).decode
 
 
 def plus(usage: Usage, attr: Attr, sign: int = 1) -> Usage:
-    """Return `usage` with an inode added, or with a `sign` of -1 subtracted."""
+    """Return `usage` with an inode added, or with a `sign` of -1 subtracted. Versions do not count."""
+    if not attr.nlink and attr.is_sealed:
+        return usage
     size, named = sign * attr.allocated, sign * bool(attr.nlink)
     return Usage(
         usage.bytes + size,

@@ -186,14 +186,14 @@ def find_attr(txn: ReadTxn, ino: InodeId) -> Attr | None:
 
 
 def get_attr(txn: ReadTxn, ino: InodeId) -> Attr:
-    """Return an inode's attributes. Raises NotFound."""
-    if (data := txn.get(keys.inode(ino))) is None:
+    """Return an inode's attributes. Raises NotFound, also for a sealed file, which no client may use by number."""
+    if (data := txn.get(keys.inode(ino))) is None or (not (attr := decode_attr(data)).nlink and attr.is_sealed):
         raise NotFound
-    return decode_attr(data)
+    return attr
 
 
 def named_attr(txn: ReadTxn, ino: InodeId) -> Attr:
-    """Return the attributes of an inode that a directory entry refers to. Raises DamagedMetadata if it is missing."""
+    """Return the attributes of an inode that another key refers to. Raises DamagedMetadata if it is missing."""
     if (data := txn.get(keys.inode(ino))) is None:
         raise DamagedMetadata(f"a directory entry refers to inode {ino}, which is missing")
     return decode_attr(data)

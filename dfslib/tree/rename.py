@@ -12,9 +12,11 @@ from dfslib.tree import keys, projects, records, shared_names, volumes
 from dfslib.tree.attrs import touch_parent
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.immutable import require_mutable
+from dfslib.tree.keeping import Removal
 from dfslib.tree.lookup import is_in_tree, is_within
 from dfslib.tree.transactions.engine import Txn
 from dfslib.tree.unlink import rmdir, unlink
+from dfslib.tree.versions import Reason
 
 
 class Name(NamedTuple):
@@ -26,12 +28,12 @@ class Name(NamedTuple):
 
 def rename(
     txn: Txn, source: Name, target: Name, now_ns: int, *, noreplace: bool = False,
-    whiteout: tuple[int, int] | None = None,
+    whiteout: tuple[int, int] | None = None, uid: int | None = None,
 ) -> Attr:  # fmt: skip
     """Rename `source` to `target`, atomically replacing an existing target, and return the moved inode.
 
     `whiteout` is the uid and gid of a whiteout to leave at `source`: the character device 0:0, with which overlayfs
-    hides a name of a lower layer.
+    hides a name of a lower layer. `uid` is that of the calling process on a mount, for the replaced entry's version.
 
     Raises NotFound; InvalidArgument for the root or a directory moved into itself; Exists with `noreplace`;
     CrossesProjects; VolumeInUse; and IsADirectory, NotADirectory or NotEmpty if the target cannot be replaced.
@@ -51,7 +53,7 @@ def rename(
     if replaced is not None:
         if replaced.ino == moved.ino:
             return moved
-        _remove_target(txn, target, moved, replaced, now_ns)
+        _remove_target(txn, target, moved, replaced, now_ns, Removal(Reason.REPLACED, uid))
     moved = _move(txn, moved, source, target, now_ns)
     records.delete_dentry(txn, *source, moved.ino)
     moved = _after_move(txn, moved, source, target)
@@ -104,17 +106,17 @@ def _at(txn: Txn, place: Name) -> Attr | None:
     return records.named_attr(txn, dentry.ino) if dentry else None
 
 
-def _remove_target(txn: Txn, target: Name, moved: Attr, replaced: Attr, now_ns: int) -> None:
+def _remove_target(txn: Txn, target: Name, moved: Attr, replaced: Attr, now_ns: int, how: Removal) -> None:
     if moved.is_dir:
         if not replaced.is_dir:
             raise NotADirectory
         if not records.is_empty(txn, replaced.ino):
             raise NotEmpty
-        rmdir(txn, target.parent, target.name, now_ns)
+        rmdir(txn, target.parent, target.name, now_ns, how)
     elif replaced.is_dir:
         raise IsADirectory
     else:
-        unlink(txn, target.parent, target.name, now_ns)
+        unlink(txn, target.parent, target.name, now_ns, how)
 
 
 def _move(txn: Txn, attr: Attr, source: Name, target: Name, now_ns: int) -> Attr:

@@ -26,7 +26,7 @@ class ResolvedFile(NamedTuple):
         nothing about what the path now contains, because a reader may pass any path.
         """
         attr = find_attr(txn, ino)
-        if attr is None or (attr.version != self.version and not self._leads_to(txn, attr)):
+        if attr is None or attr.is_sealed or (attr.version != self.version and not self._leads_to(txn, attr)):
             raise Stale(
                 "the file was removed, or moved and changed, after its path was resolved: request the path again"
             )

@@ -2,7 +2,7 @@
 
 A tree is first detached, in one small transaction whatever its size, and then reaped in batches. So a recursive delete
 is atomic and blocks nobody. A file that loses its last name becomes an orphan: programs that have it open keep using
-it, and it is freed after the last close.
+it. After the last close it is freed, or sealed if it is a version (versions.py).
 """
 
 from __future__ import annotations
@@ -16,10 +16,11 @@ from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.tree import keys, projects, records, shared_names, volumes
+from dfslib.tree import keys, projects, records, shared_names, versions, volumes
 from dfslib.tree.attrs import touch_parent
 from dfslib.tree.content import release_content
 from dfslib.tree.immutable import require_mutable, require_none_below
+from dfslib.tree.keeping import DELETE, Reaping, Removal, keep_entry, keep_tree
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 _EXTENTS_MAX: Final = 1000
@@ -28,7 +29,7 @@ _XATTRS_MAX: Final = 2000
 """Extended attributes freed per transaction. A multipart upload has one for each of up to 10,000 parts."""
 
 
-def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
+def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int, how: Removal = DELETE) -> None:
     """Remove a directory entry that is not a directory. Raises NotFound, IsADirectory, NotPermitted."""
     attr = _named(txn, parent, name)
     if attr.is_dir:
@@ -37,10 +38,11 @@ def unlink(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
     records.delete_dentry(txn, parent, name, attr.ino)
     shared_names.after_unlink(txn, parent, name, attr.ino, now_ns)
     touch_parent(txn, parent, now_ns)
+    keep_entry(parent, name, attr, now_ns, how)
     drop_link(txn, attr, now_ns)
 
 
-def rmdir(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
+def rmdir(txn: Txn, parent: InodeId, name: bytes, now_ns: int, how: Removal = DELETE) -> None:
     """Remove an empty directory. Raises NotFound, NotADirectory, NotEmpty, InvalidArgument for the root."""
     attr = _named(txn, parent, name)
     if not attr.is_dir:
@@ -49,25 +51,27 @@ def rmdir(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
         raise NotEmpty
     records.delete_dentry(txn, parent, name, attr.ino)
     touch_parent(txn, parent, now_ns, subdirectories=-1)
+    keep_entry(parent, name, attr, now_ns, how)
     _delete_directory(txn, attr)
 
 
-def detach(txn: Txn, parent: InodeId, name: bytes, now_ns: int) -> None:
+def detach(txn: Txn, parent: InodeId, name: bytes, now_ns: int, how: Removal = DELETE) -> None:
     """Remove an entry recursively, leaving a non-empty directory for `reap` to free.
 
     Raises NotFound, NotPermitted, and InvalidArgument for the root.
     """
     attr = _named(txn, parent, name)
     if not attr.is_dir:
-        unlink(txn, parent, name, now_ns)
+        unlink(txn, parent, name, now_ns, how)
     elif records.is_empty(txn, attr.ino):
-        rmdir(txn, parent, name, now_ns)
+        rmdir(txn, parent, name, now_ns, how)
     else:
         require_none_below(txn, attr.ino)
         projects.before_detach(txn, attr.ino, parent)
         records.delete_dentry(txn, parent, name, attr.ino)
         touch_parent(txn, parent, now_ns, subdirectories=-1)
         records.put_state(txn, keys.detached(attr.ino))
+        keep_tree(parent, name, attr, how)
 
 
 def reap(txn: Txn, limit: int, now_ns: int) -> int:
@@ -92,16 +96,19 @@ def reap_tree(txn: Txn, directory: InodeId, now_ns: int) -> None:
 def _reap_directory(txn: Txn, ino: InodeId, limit: int, now_ns: int) -> int:
     """Remove up to `limit` entries of a detached directory, itself included, and return how many."""
     directory, done, moved = records.get_attr(txn, ino), 0, 0
+    reaping = Reaping(txn, ino)
     for name, dentry in islice(records.scan_dentries(txn, ino), limit):
+        reaping.keep(name, attr := records.named_attr(txn, dentry.ino))
         records.delete_dentry(txn, ino, name, dentry.ino)
         if dentry.type is FileType.DIRECTORY:
             projects.before_detach(txn, dentry.ino, ino)
             records.put_state(txn, keys.detached(dentry.ino))
             moved += 1
         else:
-            drop_link(txn, records.named_attr(txn, dentry.ino), now_ns)
+            drop_link(txn, attr, now_ns)
         done += 1
     if done < limit:
+        reaping.finish()
         _delete_directory(txn, directory)
         txn.delete(keys.detached(ino))
         return done + 1
@@ -154,10 +161,16 @@ def free_orphan(txn: Txn, ino: InodeId) -> bool:
 
 
 def _free(txn: Txn, orphans: list[InodeId]) -> int:
-    """Free as many of the sorted orphans as one transaction may, and return the number that are gone.
+    """Free as many of the sorted orphans as one transaction may, and return the number that are gone or sealed.
 
     They are freed together, because small files share blocks, whose records then change only once.
     """
+    kept = {ino: key for ino in orphans if (key := txn.get(keys.version_id(ino))) is not None}
+    if kept:
+        files = [replace(records.named_attr(txn, ino), parent=keys.versioned_parent(key)) for ino, key in kept.items()]
+        versions.seal(txn, files)
+        if not (orphans := [ino for ino in orphans if ino not in kept]):
+            return len(kept)
     for count, (ino, key, _) in enumerate(records.scan_owned(txn, keys.xattrs, orphans)):
         if count == _XATTRS_MAX:
             orphans = orphans[: orphans.index(ino)]
@@ -170,7 +183,7 @@ def _free(txn: Txn, orphans: list[InodeId]) -> int:
         txn.delete(keys.orphan(ino))
     if orphans:
         records.add_totals(txn, files=-len(orphans))
-    return len(orphans)
+    return len(kept) + len(orphans)
 
 
 def _delete_directory(txn: Txn, attr: Attr) -> None:

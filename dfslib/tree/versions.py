@@ -13,7 +13,7 @@ This module stores and finds versions. keeping.py decides which are made.
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
@@ -39,8 +39,8 @@ class Reason(enum.IntEnum):
 class Author(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The client that made a change.
 
-    `token` is the id of its token or S3 key, "key" for the root key, or empty. On a mount, `mount` is the mount's name
-    and `uid` that of the calling process. Otherwise `uid` is that of the token, if it has one.
+    `token` is the id of its token or S3 key, "key" for the root key, or empty. `address` and `mount` are those of
+    its mount or gateway, if it uses one. `uid` is that of the calling process on a mount, and otherwise the token's.
     """
 
     token: str = ""
@@ -75,6 +75,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `rank` is the bit length of the seconds for which the content had lived, or NO_DATA.
     `stamp` is `age_clock` at that time.
     `xattrs` are the extended attributes of an inode that is not a regular file.
+    `is_recursive` is set if it was removed by a recursive delete of a directory that was not empty.
     """
 
     id: InodeId
@@ -87,6 +88,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     rank: int
     stamp: int
     xattrs: tuple[tuple[bytes, bytes], ...] = ()
+    is_recursive: bool = False
 
     @property
     def parent(self) -> InodeId:
@@ -144,6 +146,12 @@ def scan_directory(txn: ReadTxn, parent: InodeId, after: bytes = b"") -> Iterato
         yield decode(data)
 
 
+def scan_links(txn: ReadTxn, ino: InodeId) -> Iterator[Version]:
+    """Yield the versions of the names that an inode lost while it had others."""
+    for key, _ in txn.scan(keys.removed_links(ino), prefix_end(keys.removed_links(ino))):
+        yield _indexed(txn, key)
+
+
 def next_parent(txn: ReadTxn, after: int = 0) -> InodeId | None:
     """Return the lowest inode number above `after` of a directory that has versions, or None."""
     found = next(txn.scan(keys.versions_in(InodeId(after + 1)), prefix_end(keys.VERSIONS)), None)
@@ -156,21 +164,26 @@ def scan_project(txn: ReadTxn, project: InodeId) -> Iterator[Version]:
         yield _indexed(txn, key)
 
 
-def scan_expired(txn: ReadTxn, before: int) -> Iterator[Version]:
-    """Yield the versions whose `stamp` is below `before`. Of the others, it reads one key for each project and rank."""
-    start, end = keys.RANKED, prefix_end(keys.RANKED)
-    while True:
-        for key, _ in txn.scan(start, end):
-            if keys.ranked_stamp(key) >= before:
-                start = prefix_end(key[: keys.RANKED_GROUP_END])
-                break
-            yield _indexed(txn, key)
+def find_expired(before: int, start: bytes, limit: int, txn: ReadTxn) -> tuple[list[InodeId], bytes | None]:
+    """Read up to `limit` `Kr` keys from `start`. Return the ids whose stamp is below `before`, and the next start.
+
+    Of the versions that stay, this reads one key for each project and rank.
+    """
+    found: list[InodeId] = []
+    scan = txn.scan(start, end := prefix_end(keys.RANKED))
+    for _ in range(limit):
+        if (record := next(scan, None)) is None:
+            return found, None
+        if keys.ranked_stamp(key := record[0]) < before:
+            found.append(InodeId(keys.last_number(key)))
+            start = key + b"\0"
         else:
-            return
+            scan = txn.scan(start := prefix_end(key[: keys.RANKED_GROUP_END]), end)
+    return found, start
 
 
-def _indexed(txn: ReadTxn, ranked_key: bytes) -> Version:
-    if (version := find(txn, version_id := InodeId(keys.last_number(ranked_key)))) is None:
+def _indexed(txn: ReadTxn, index_key: bytes) -> Version:
+    if (version := find(txn, version_id := InodeId(keys.last_number(index_key)))) is None:
         raise DamagedMetadata(f"version {version_id} is indexed, but its record is missing")
     return version
 
@@ -205,6 +218,8 @@ def add(txn: Txn, version: Version) -> None:
     txn.put(key, records.encode(version))
     txn.put(keys.version_id(version.id), key)
     txn.put(ranked_key(version), b"")
+    if version.id != version.attr.ino:
+        txn.put(keys.removed_link(version.attr.ino, version.id), b"")
 
 
 def ranked_key(version: Version) -> bytes:
@@ -216,18 +231,20 @@ def drop(txn: Txn, version: Version) -> None:
     txn.delete(keys.version(version.parent, version.name, version.time_ns))
     txn.delete(keys.version_id(version.id))
     txn.delete(ranked_key(version))
-    if version.attr.is_dir:
+    if version.id != version.attr.ino:
+        txn.delete(keys.removed_link(version.attr.ino, version.id))
+    elif version.attr.is_dir:
         txn.delete(keys.reaped(version.id))
         abandon(txn, version.id)
     elif version.owns_inode and (file := records.named_attr(txn, version.id)).parent:
-        _count(txn, file, -1)
+        _count(txn, file.project, -1, -file.allocated)
         txn.put(keys.orphan(file.ino), content.FREED_IN_PART)
 
 
-def abandon(txn: Txn, directory: InodeId) -> None:
-    """Queue the versions in a removed directory for `drop_abandoned`, because no path leads to them any more."""
+def abandon(txn: Txn, directory: InodeId, heir: int = 0) -> None:
+    """Queue the versions in a removed directory, to which no path leads, to be dropped or passed to its copy `heir`."""
     if has_versions(txn, directory):
-        records.put_state(txn, keys.abandoned(directory))
+        records.put_state(txn, keys.abandoned(directory), heir)
 
 
 def has_versions(txn: ReadTxn, directory: InodeId) -> bool:
@@ -235,12 +252,17 @@ def has_versions(txn: ReadTxn, directory: InodeId) -> bool:
     return next(txn.scan(prefix, prefix_end(prefix)), None) is not None
 
 
-def drop_abandoned(txn: Txn, limit: int) -> int:
-    """Drop about `limit` versions in abandoned directories, and return 0 if nothing was left to do."""
+def clear_abandoned(txn: Txn, limit: int) -> int:
+    """Drop or pass on about `limit` versions of abandoned directories. Return 0 if nothing was left to do."""
     done = 0
-    for number, _ in records.scan_state(txn, keys.ABANDONED):
+    for number, heir in records.scan_state(txn, keys.ABANDONED):
         for version in islice(scan_directory(txn, InodeId(number)), limit - done):
-            drop(txn, version)
+            if heir:
+                txn.delete(keys.version(version.parent, version.name, version.time_ns))
+                *above, parent = version.ancestors
+                add(txn, replace(version, ancestors=(*above, replace(parent, ino=InodeId(heir)))))
+            else:
+                drop(txn, version)
             done += 1
         if done >= limit:
             break
@@ -249,21 +271,24 @@ def drop_abandoned(txn: Txn, limit: int) -> int:
     return done
 
 
-def seal(txn: Txn, file: Attr, parent: InodeId) -> None:
-    """Make the content of a kept file final. It must be closed."""
-    records.put_attr(txn, replace(file, parent=parent))
-    txn.delete(keys.orphan(file.ino))
-    _count(txn, file, 1)
+def seal(txn: Txn, files: Sequence[Attr]) -> None:
+    """Make the content of closed files final. Each has the directory of its version as `parent`."""
+    for file in files:
+        txn.put(keys.inode(file.ino), records.encode(file))
+        txn.delete(keys.orphan(file.ino))
+    for project in sorted({file.project for file in files}):
+        sizes = [file.allocated for file in files if file.project == project]
+        _count(txn, project, len(sizes), sum(sizes))
 
 
-def _count(txn: Txn, file: Attr, sign: int) -> None:
-    """Move a file from the totals to what its project's versions hold, or back with a `sign` of -1."""
-    records.add_totals(txn, files=-sign, bytes=-sign * file.allocated)
-    held = get_held(txn, file.project)
-    if held.files + sign:
-        txn.put(keys.held(file.project), records.encode(Held(held.files + sign, held.bytes + sign * file.allocated)))
+def _count(txn: Txn, project: InodeId, files: int, size_bytes: int) -> None:
+    """Move files and bytes from the totals to what a project's versions hold, or back if they are negative."""
+    records.add_totals(txn, files=-files, bytes=-size_bytes)
+    held = get_held(txn, project)
+    if held.files + files:
+        txn.put(keys.held(project), records.encode(Held(held.files + files, held.bytes + size_bytes)))
     else:
-        txn.delete(keys.held(file.project))
+        txn.delete(keys.held(project))
 
 
 def get_held(txn: ReadTxn, project: InodeId) -> Held:

@@ -143,7 +143,7 @@ def is_live(txn: ReadTxn, use: Use) -> bool:
 def orphans_to_keep(txn: ReadTxn, use: Use, opens: Iterable[InodeId] | None) -> tuple[InodeId, ...]:
     """Return the `orphans` of a use that lapses with these files open. If they are unknown, those of its project."""
     if opens is None:
-        found = (records.get_attr(txn, InodeId(ino)) for ino, _ in records.scan_state(txn, keys.ORPHANS))
+        found = (records.named_attr(txn, InodeId(ino)) for ino, _ in records.scan_state(txn, keys.ORPHANS))
         is_project = txn.get(keys.project(use.site.directory)) is not None
         opens = (attr.ino for attr in found if attr.project == use.site.directory) if is_project else ()
     unlinked = (ino for ino in chain(use.orphans, opens) if txn.get(keys.orphan(ino)) is not None)

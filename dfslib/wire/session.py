@@ -225,6 +225,7 @@ class SetAttr(msgspec.Struct, frozen=True, array_like=True, tag=3):
     generation: int = 0
     grow: bool = False
     acl: AclChange | None = None
+    caller_uid: int | None = None
 
 
 class ReadDirectory(msgspec.Struct, frozen=True, array_like=True, tag=4):
@@ -288,10 +289,14 @@ class Link(msgspec.Struct, frozen=True, array_like=True, tag=6):
 
 
 class Unlink(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Mount to namenode: remove an entry that is not a directory. Returns `Done`."""
+    """Mount to namenode: remove an entry that is not a directory. Returns `Done`.
+
+    `caller_uid`, here and in other requests, is recorded with the version that the change makes.
+    """
 
     parent: Inode
     name: bytes
+    caller_uid: int | None = None
 
 
 class Rmdir(msgspec.Struct, frozen=True, array_like=True, tag=8):
@@ -299,6 +304,7 @@ class Rmdir(msgspec.Struct, frozen=True, array_like=True, tag=8):
 
     parent: Inode
     name: bytes
+    caller_uid: int | None = None
 
 
 class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
@@ -314,6 +320,7 @@ class Rename(msgspec.Struct, frozen=True, array_like=True, tag=9):
     noreplace: bool = False
     exchange: bool = False
     whiteout: tuple[int, int] | None = None
+    caller_uid: int | None = None
 
 
 class Open(msgspec.Struct, frozen=True, array_like=True, tag=10):

@@ -156,7 +156,7 @@ class Compaction:
         copies, space = 0, _BATCH_BYTES
         while chunks:
             if pieces := tail_of(txn, chunks[-1]):
-                wanted = self._writer.copies(records.get_attr(txn, pieces[0].ino).replication)
+                wanted = self._writer.copies(records.named_attr(txn, pieces[0].ino).replication)
                 space -= sum(piece.size for piece in pieces)
                 if chosen and (wanted != copies or space < 0 or len(chosen) + len(pieces) > PIECES_MAX):
                     break

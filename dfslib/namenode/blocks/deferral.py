@@ -302,7 +302,7 @@ class Deferral:
         in_order = sorted(chain.from_iterable(pieces.values()), key=attrgetter("ino", "offset"))
         for owner, of_file in groupby(in_order, attrgetter("ino")):
             paths[owner] = self._paths.get(owner, b"")
-            copies = self._writer.copies(records.get_attr(txn, owner).replication)
+            copies = self._writer.copies(records.named_attr(txn, owner).replication)
             by_copies.setdefault(copies, []).extend(of_file)
         batches = [
             _Batch(batch, b"".join([deferred[piece.block][piece.start : piece.end] for piece in batch]), copies)

@@ -143,7 +143,7 @@ class Sweep:
                 self._ino, self._offset = ino, index * BLOCK_SIZE
             if skipped == _SKIPPED_MAX:
                 return None
-            file = records.get_attr(txn, ino)
+            file = records.named_attr(txn, ino)
             if _is_at_rest(file, now_ns) == self.policy.at_rest:
                 return file
         self._retry_rounds = min(2 * self._retry_rounds or 1, _RETRY_ROUNDS_MAX) if self._has_postponed else 0
@@ -166,7 +166,7 @@ def is_left_to_sweeps(txn: ReadTxn, block: BlockId, record: BlockRecord, now_ns:
     """
     return any(
         txn.get(keys.fragmented(ino, keys.chunk_of(start))) is not None
-        and (record.live * 8 > record.size or _is_at_rest(records.get_attr(txn, ino), now_ns))
+        and (record.live * 8 > record.size or _is_at_rest(records.named_attr(txn, ino), now_ns))
         for ino, start in islice(records.scan_references(txn, block), _SKIPPED_MAX)
     )
 
@@ -219,7 +219,7 @@ def _spare_shared(
     for other in sorted(others - {ino}):
         shared = list(_shared_with(txn, other, window, found))
         if shared and len(clones) < _CLONES_MAX:
-            clones.append(records.get_attr(txn, other))
+            clones.append(records.named_attr(txn, other))
             staying.update(one for one, theirs in shared if theirs.offset < one.offset or theirs.end > one.end)
             for block in {one.block for one, _ in shared}:
                 files[block] += 1

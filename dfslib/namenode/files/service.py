@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
-from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -28,8 +27,7 @@ from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.files.bodies import BodyStore, Stored
 from dfslib.namenode.files.moves import Moves
 from dfslib.namenode.files.uploads import Uploads
-from dfslib.namenode.history.schedules.undo import Undo
-from dfslib.namenode.operations.by_path.changes import Copy, Delete, FindWritable, Move, Overwrite, Put, Store, Writable
+from dfslib.namenode.operations.by_path.changes import Copy, FindWritable, Move, Put, Store, Writable
 from dfslib.namenode.operations.by_path.contents import Assemble, Assembled, Copied, Joined, TooLong
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.by_path.uploads import AbortUpload
@@ -38,7 +36,6 @@ from dfslib.namenode.operations.fingerprints import IdentifiedRequest
 from dfslib.namenode.operations.once import Remembered
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.service import Service
-from dfslib.tree.operations.names import RemovalKind
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.uploads import Upload
@@ -52,7 +49,6 @@ class FileService:
         bodies: BodyStore,
         uploads: Uploads,
         moves: Moves,
-        undo: Undo,
         lost: LostFiles,
     ) -> None:
         self.service: Final = service
@@ -60,13 +56,10 @@ class FileService:
         self.uploads: Final = uploads
         self._bodies = bodies
         self._moves = moves
-        self._undo = undo
         self._lost = lost
 
     async def run(self, operation: Operation, context: Context) -> Done:
-        """Apply a change that has no body. A tree that it removes goes into an automatic snapshot first."""
-        if (tree := _removed_tree(operation)) is not None:
-            context = replace(context, prepare=partial(self._undo.before_delete, context, tree))
+        """Apply a change that has no body."""
         if (source := _shared(operation)) is not None:
             await self._lost.require_none(self._attr_of(source, context))
         if isinstance(operation, Move):
@@ -148,11 +141,3 @@ def _shared(operation: Operation) -> ByPath | Upload | None:
             return operation.content.upload
         return operation.content.place if isinstance(operation.content, Copied) else None
     return operation.source if isinstance(operation, Copy) else None
-
-
-def _removed_tree(operation: Operation) -> ByPath | None:
-    if isinstance(operation, Delete):
-        return operation.place if operation.what is RemovalKind.TREE else None
-    if isinstance(operation, Move | Copy) and operation.overwrite is Overwrite.ANYTHING:
-        return operation.target
-    return None

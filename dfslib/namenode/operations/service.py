@@ -25,8 +25,11 @@ from dfslib.namenode.operations.projects import check_change
 from dfslib.namenode.operations.recalls import Change, Held, Recalls
 from dfslib.runtime.logs import Event
 from dfslib.tree import keys, records
+from dfslib.tree.keeping import KEEPER, Keeper
 from dfslib.tree.operations.operation import Done, Operation, Query
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn
+from dfslib.tree.versions import Author
+from dfslib.wire.routes import KEY_CLIENT
 
 T = TypeVar("T")
 
@@ -155,6 +158,7 @@ class Service:
         audit: Audit | None = None,
         room: Room | None = None,
         durability: Durability | None = None,
+        keeps_versions: Callable[[ReadTxn], bool] = lambda _: False,
     ) -> None:
         """Create the service. Without a `gate`, every client may do everything.
 
@@ -170,6 +174,7 @@ class Service:
         self._room = room
         self._audit = audit
         self._durability = durability
+        self._keeps_versions = keeps_versions
         self._observers: tuple[Observer, ...] = ()
         self._thread_turn = asyncio.Lock()
         self._settling: set[asyncio.Task[None]] = set()
@@ -185,6 +190,9 @@ class Service:
         has_synced = False
         identity = context.identity if context.session else None
         trail = None if self._audit is None else _AuditTrail(self._audit)
+        who = context.who
+        uid = None if who.user is None else who.user.uid
+        author = Author(KEY_CLIENT if who.is_trusted else who.token, uid, context.address, context.mount)
 
         def authorise(txn: ReadTxn) -> None:
             """Check the client's rights, unless the request is a mount's retry of one that was already applied.
@@ -205,9 +213,12 @@ class Service:
                 with _UNCONDITIONAL if context.holding is None else context.holding(txn):
                     if context.prepare is not None:
                         context.prepare(txn)
-                    if gate is None:
-                        return recorded.run(txn, self.now_ns())
-                    return gate.run(txn, recorded, context, self.now_ns())
+                    now_ns = self.now_ns()
+                    outer = KEEPER.set(Keeper(txn, author, now_ns, context.session != "", self._keeps_versions))
+                    try:
+                        return recorded.run(txn, now_ns) if gate is None else gate.run(txn, recorded, context, now_ns)
+                    finally:
+                        KEEPER.reset(outer)
 
             done, repeated = once(txn, context.identity, run, self._stamp)
             check_change(txn, context)

@@ -51,6 +51,7 @@ from dfslib.namenode.history.snapshots.measuring import Meter
 from dfslib.namenode.history.snapshots.view import is_evicted
 from dfslib.namenode.history.space.own_disk import OwnDisk
 from dfslib.namenode.history.space.snapshot_space import SnapshotSpace
+from dfslib.namenode.history.version_expiry import VersionExpiry
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
@@ -110,6 +111,9 @@ class Files:
         meter = Meter(store.engine, monotonic_s)
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
         room = Room(engine, self.sessions, wall_ns)
+        followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
+        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
+        undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         service = Service(
             engine,
             wall_ns,
@@ -120,6 +124,7 @@ class Files:
             audit,
             room,
             SharedBlocks(blocks.unsynced, writer),
+            undo.may_keep,
         )
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)
@@ -139,13 +144,10 @@ class Files:
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
         bodies = BodyStore(service, writer, Receiver(writer, packer), deferral, room, is_log_enough)
-        followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
-        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
-        undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         callers, locker = Callers(engine, clients, context.ports.clock), Locker(engine, service, self.sessions)
         lost = LostFiles(engine, registry, context.ports.clock, is_evicted)
         moves = Moves(engine, service, self.sessions, chance)
-        files = FileService(service, paths, bodies, uploads, moves, undo, lost)
+        files = FileService(service, paths, bodies, uploads, moves, lost)
         webdav = WebDavCalls(engine, files, locker, blocks)
         volumes = Volumes(engine, service, self.sessions, stamp, monotonic_s)
         session_routes = SessionRoutes(
@@ -176,7 +178,7 @@ class Files:
         locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, context.ports.clock)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes, settings["DFS_LOCK_MAX"])
-        history = HistoryChangeRoutes(engine, paths, service, undo, context.ports.clock)
+        history = HistoryChangeRoutes(engine, paths, service, context.ports.clock)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
@@ -185,7 +187,7 @@ class Files:
             *ErasureRoutes(engine, paths, service, blocks).routes(),
             *HistoryReadRoutes(engine, paths).routes(),
             *history.routes(),
-            *VolumeRoutes(engine, service, paths, volumes, undo, snapshots, history).routes(),
+            *VolumeRoutes(engine, service, paths, volumes, snapshots, history).routes(),
             *ShareRoutes(engine, paths, clients, context.ports.clock, chance).routes(),
             *LinkRoutes(engine, paths, clients, downloads, drop_boxes).routes(),
             *BucketRoutes(store.engine, service, paths).routes(),
@@ -203,6 +205,7 @@ class Files:
         context.jobs.add("snapshot expiry", undo.expire, every_s=2)
         ticker = lock_clock.Ticker(store.engine, context.ports.clock)
         context.jobs.add("lock clock", ticker.run_once, every_s=lock_clock.CHECK_EVERY_S)
+        context.jobs.add("version expiry", VersionExpiry(engine, wall_ns).run_once, every_s=2)
         context.jobs.add("schedules", self.scheduler.run_once, every_s=2)
         context.jobs.add("sessions", self.sessions.tick, every_s=0.5)
         context.jobs.add("WebDAV locks", locker.run_once, every_s=1)

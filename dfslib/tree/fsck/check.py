@@ -19,10 +19,12 @@ from dfslib.tree.deferred import find_deferred, scan_deferred
 from dfslib.tree.exports import scan_exports
 from dfslib.tree.fsck.problem import Problem
 from dfslib.tree.fsck.project_check import check_projects
+from dfslib.tree.fsck.version_check import check_versions
 from dfslib.tree.fsck.volume_check import check_volumes
 from dfslib.tree.holders import find_index
 from dfslib.tree.records import BlockRecord, IndexRecord, Totals
 from dfslib.tree.transactions.engine import CHECKSUMS, ReadTxn, prefix_end
+from dfslib.tree.versions import is_kept
 from dfslib.version import FIRST_FORMAT, FORMAT_VERSION
 
 _PAGE_BITS: Final = 1 << 15
@@ -135,6 +137,7 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     yield from _check_immutable(txn)
     yield from _check_exports(txn)
     yield from check_volumes(txn)
+    yield from check_versions(txn)
     yield from _check_xattrs(txn)
     yield from _check_chunks(txn)
     yield from _check_chunk_lists(txn)
@@ -222,6 +225,11 @@ def _check_inodes(txn: ReadTxn, names: _Names, project_ids: set[InodeId]) -> Ite
     files = directories = allocated = last = 0
     for attr in records.scan_attrs(txn):
         last = max(last, attr.ino)
+        if attr.is_sealed and txn.get(keys.orphan(attr.ino)) is None:
+            if not is_kept(txn, attr.ino):
+                yield Problem("file is sealed but is not a version", attr.ino)
+            yield from _check_file(txn, attr, names.count(attr.ino))
+            continue
         allocated += attr.allocated
         project_ids.add(attr.project)
         if attr.is_dir:
@@ -255,12 +263,12 @@ def _check_directory(txn: ReadTxn, attr: Attr, names: int) -> Iterator[Problem]:
 
 def _check_file(txn: ReadTxn, attr: Attr, names: int) -> Iterator[Problem]:
     orphaned = attr.type is FileType.FILE and txn.get(keys.orphan(attr.ino)) is not None
-    if attr.nlink != names or bool(names) == orphaned:
+    if attr.nlink != names or bool(names) == (orphaned or attr.is_sealed):
         what = ", and is listed as an orphan" if orphaned else ""
         yield Problem(f"inode has nlink {attr.nlink} and {names} names{what}", attr.ino)
     if attr.immutable and txn.get(keys.immutable(attr.ino)) is None:
         yield Problem("file is immutable but missing from the list of immutable files", attr.ino)
-    if attr.parent:
+    if attr.parent and not (attr.is_sealed and attr.type is FileType.FILE):
         yield Problem(f"inode is not a directory but has parent {attr.parent}", attr.ino)
     if attr.type is FileType.SYMLINK:
         if not attr.target or attr.size != len(attr.target):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dfslib.model import InodeId
-from dfslib.tree import content, records
+from dfslib.tree import keeping, records
 from dfslib.tree.attrs import AttrChange, kill_privileges, note_access, set_attrs
 from dfslib.tree.create import DEFAULT_FILE, create
 from dfslib.tree.operations.operation import Done, Operation
@@ -25,12 +25,13 @@ class SetAttributes(Operation, frozen=True):
     size: int | None = None
     grow: bool = False
     kill_privileges: bool = False
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         attr = self.inode.attr(txn)
         ino = attr.ino
         if self.size is not None and not (self.grow and attr.size >= self.size):
-            attr = content.truncate(txn, ino, self.size, now_ns)
+            attr = keeping.truncate(txn, ino, self.size, now_ns, self.caller_uid)
         if self.kill_privileges:
             kill_privileges(txn, ino)
             attr = records.get_attr(txn, ino)

@@ -8,7 +8,7 @@ import msgspec
 
 from dfslib.errors import ConditionFailed, DfsError, InvalidArgument, IsADirectory
 from dfslib.model import Attr, BlockId, BlockRef, Extent, InodeId
-from dfslib.tree import content, extents, records
+from dfslib.tree import content, extents, keeping, records
 from dfslib.tree.attrs import kill_privileges
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import Inode
@@ -57,7 +57,7 @@ class Write(Operation, frozen=True):
         if self.version and records.get_attr(txn, ino).version != self.version:
             raise ConditionFailed
         if self.size is not None:
-            content.truncate(txn, ino, self.size, now_ns)
+            keeping.truncate(txn, ino, self.size, now_ns)
         for ref in self.blocks:
             extents.add_block(txn, ref)
         if self.kill_privileges:

@@ -16,6 +16,7 @@ from dfslib.tree import keys, records
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import NewInode
 from dfslib.tree.extents import add_block
+from dfslib.tree.keeping import Removal
 from dfslib.tree.lookup import is_in_tree
 from dfslib.tree.operations.attributes import SetAcl, SetAttributes
 from dfslib.tree.operations.contents import Deferred, Write
@@ -133,7 +134,7 @@ def _file_exists(txn: Txn, step: Step) -> bool:
         raise Stale("another client has removed this file meanwhile")
     if step.version and file is not None and file.version != step.version:
         raise Stale("another client has written this file meanwhile")
-    return file is not None
+    return file is not None and not file.is_sealed
 
 
 def _loses_other_bytes(file: Attr, version: int) -> bool:
@@ -253,18 +254,19 @@ def _link(request: wire.Link, _: InodeId) -> Operation:
 
 
 def _unlink(request: wire.Unlink, _: InodeId) -> Operation:
-    return Remove(Named(request.parent, request.name), RemovalKind.FILE)
+    return Remove(Named(request.parent, request.name), RemovalKind.FILE, Removal(uid=request.caller_uid))
 
 
 def _rmdir(request: wire.Rmdir, _: InodeId) -> Operation:
-    return Remove(Named(request.parent, request.name), RemovalKind.EMPTY_DIRECTORY)
+    return Remove(Named(request.parent, request.name), RemovalKind.EMPTY_DIRECTORY, Removal(uid=request.caller_uid))
 
 
 def _rename(request: wire.Rename, _: InodeId) -> Operation:
     if request.exchange and request.whiteout is not None:
         raise InvalidArgument("an exchange cannot leave a whiteout")
     target = _new_name(request.new_parent, request.new_name)
-    return Rename(Named(request.parent, request.name), target, request.noreplace, request.exchange, request.whiteout)
+    source = Named(request.parent, request.name)
+    return Rename(source, target, request.noreplace, request.exchange, request.whiteout, request.caller_uid)
 
 
 def _set_attributes(request: wire.SetAttr, _: InodeId) -> Operation:
@@ -277,7 +279,9 @@ def _set_attributes(request: wire.SetAttr, _: InodeId) -> Operation:
     change = AttrChange(
         mode=request.mode, uid=request.uid, gid=request.gid, atime_ns=request.atime_ns, mtime_ns=request.mtime_ns
     )
-    return SetAttributes(ByNumber(request.ino), change, request.size, request.grow, request.kill_privileges)
+    return SetAttributes(
+        ByNumber(request.ino), change, request.size, request.grow, request.kill_privileges, request.caller_uid
+    )
 
 
 def _new_name(parent: InodeId, name: bytes) -> Named:

@@ -6,6 +6,7 @@ import enum
 
 from dfslib.errors import Exists
 from dfslib.tree.create import NewInode, create, create_unnamed, make_directories
+from dfslib.tree.keeping import DELETE, Removal
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.operation import Done, Operation
@@ -74,24 +75,26 @@ class Remove(Operation, frozen=True):
 
     place: Named
     what: RemovalKind
+    how: Removal = DELETE
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        (unlink if self.what is RemovalKind.FILE else rmdir)(txn, self.place.parent, self.place.name, now_ns)
+        remove = unlink if self.what is RemovalKind.FILE else rmdir
+        remove(txn, self.place.parent, self.place.name, now_ns, self.how)
         return Done(None)
 
 
-def remove_name(txn: Txn, location: Location, what: RemovalKind, now_ns: int) -> None:
+def remove_name(txn: Txn, location: Location, what: RemovalKind, now_ns: int, how: Removal = DELETE) -> None:
     """Remove an entry because a request by path deletes it or puts another in its place. No other code does that.
 
     Raises the errors of `Remove`, and InvalidArgument for the root.
     """
     parent, name, attr = location
     if what is RemovalKind.TREE:
-        detach(txn, parent, name, now_ns)
+        detach(txn, parent, name, now_ns, how)
     elif what is RemovalKind.EMPTY_DIRECTORY or (what is RemovalKind.EITHER and attr is not None and attr.is_dir):
-        rmdir(txn, parent, name, now_ns)
+        rmdir(txn, parent, name, now_ns, how)
     else:
-        unlink(txn, parent, name, now_ns)
+        unlink(txn, parent, name, now_ns, how)
 
 
 class Rename(Operation, frozen=True):
@@ -102,13 +105,14 @@ class Rename(Operation, frozen=True):
     noreplace: bool = False
     exchange: bool = False
     whiteout: tuple[int, int] | None = None
+    uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         names = Name(self.source.parent, self.source.name), Name(self.target.parent, self.target.name)
         if self.exchange:
             exchange(txn, *names, now_ns)
             return Done(None)
-        return Done(rename(txn, *names, now_ns, noreplace=self.noreplace, whiteout=self.whiteout))
+        return Done(rename(txn, *names, now_ns, noreplace=self.noreplace, whiteout=self.whiteout, uid=self.uid))
 
 
 class Link(Operation, frozen=True):

@@ -109,7 +109,7 @@ class OpenFiles:
         answer, epoch = await self._request_open(operation, refuse)
         file, _, number = self._opened(answer, epoch, flags)
         if not answer.created and flags & os.O_TRUNC:
-            await self._truncate(file, number, kill_privileges)
+            await self._truncate(file, number, kill_privileges, caller.uid)
         return self.states.present(file.attr), number, answer.directories
 
     def open_created(self, answer: wire.Attributes, flags: int) -> Handle:
@@ -117,17 +117,18 @@ class OpenFiles:
         return self._opened(answer, self._leases.epoch, flags)[2]
 
     async def open(
-        self, ino: InodeId, flags: int, *, kill_privileges: bool, refuse: Callable[[Attr], bool] = lambda _: False
-    ) -> tuple[OpenFile, Handle]:
+        self, ino: InodeId, flags: int, *, kill_privileges: bool, refuse: Callable[[Attr], bool] = lambda _: False,
+        uid: int | None = None,
+    ) -> tuple[OpenFile, Handle]:  # fmt: skip
         """Open a file. Raises NotFound if the inode is gone, and Stale if `refuse` returns True.
 
-        `refuse` is called once the invalidations of all earlier changes have arrived.
+        `refuse` is called once the invalidations of all earlier changes have arrived. `uid` is the caller's.
         """
         operation = wire.Open(ino, open_mode=open_mode(flags))
         answer, epoch = await self._request_open(operation, lambda answer: refuse(answer.attr))
         file, handle, number = self._opened(answer, epoch, flags)
         if flags & os.O_TRUNC:
-            await self._truncate(file, number, kill_privileges)
+            await self._truncate(file, number, kill_privileges, uid)
         elif (flags & os.O_ACCMODE) == os.O_RDONLY and answer.attr.size <= _FETCH_AT_OPEN:
             self._reader.fetch_small(file)
         return handle, number
@@ -146,7 +147,7 @@ class OpenFiles:
             self._reader.fetch_small(file)
         return handle, number
 
-    async def _truncate(self, file: File, number: Handle, kill_privileges: bool) -> None:
+    async def _truncate(self, file: File, number: Handle, kill_privileges: bool, uid: int | None) -> None:
         """Apply O_TRUNC to an existing file, and close the handle if that fails.
 
         This runs only after the path has been verified, and after this mount's pending writes.
@@ -157,7 +158,9 @@ class OpenFiles:
             epoch = self._leases.epoch
             answer = await self.change(
                 file.ino,
-                lambda held: wire.SetAttr(file.ino, size=0, kill_privileges=kill_privileges, generation=held),
+                lambda held: wire.SetAttr(
+                    file.ino, size=0, kill_privileges=kill_privileges, generation=held, caller_uid=uid
+                ),
             )
             self.states.changed_here(answer.attr, epoch)
             if kill_privileges:

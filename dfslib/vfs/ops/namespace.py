@@ -100,11 +100,11 @@ class NamespaceOps:
         self.made(parent, name, ino, epoch)
         return attr
 
-    async def unlink(self, parent: InodeId, name: bytes) -> None:
-        await self._remove(wire.Unlink(parent, name), (parent, name))
+    async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None:
+        await self._remove(wire.Unlink(parent, name, caller.uid), (parent, name))
 
-    async def rmdir(self, parent: InodeId, name: bytes) -> None:
-        if (removed := await self._remove(wire.Rmdir(parent, name), (parent, name))) is not None:
+    async def rmdir(self, caller: Caller, parent: InodeId, name: bytes) -> None:
+        if (removed := await self._remove(wire.Rmdir(parent, name, caller.uid), (parent, name))) is not None:
             self._cache.forget_names(removed)
 
     async def _remove(self, operation: wire.Unlink | wire.Rmdir, name: Name) -> InodeId | None:
@@ -122,7 +122,9 @@ class NamespaceOps:
         check_name(new_name)
         whiteout = (caller.uid, caller.gid) if flags & RENAME_WHITEOUT else None
         old, new = (parent, name), (new_parent, new_name)
-        operation = wire.Rename(parent, name, new_parent, new_name, bool(flags & RENAME_NOREPLACE), exchange, whiteout)
+        operation = wire.Rename(
+            parent, name, new_parent, new_name, bool(flags & RENAME_NOREPLACE), exchange, whiteout, caller.uid
+        )
         is_plain = not exchange and self._files.settled and self._names.are_current() and self._names.find(*old)
         if is_plain and self._change_here(operation, old, new):
             self._leases.renamed(old)

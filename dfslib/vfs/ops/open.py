@@ -96,7 +96,9 @@ class Opener:
         is_moving = self._kernel.names.is_moving(ino, asked)  # the change may be over when the reply arrives
         refuse = partial(self._refuse, caller, asked, is_moving, self._retries.since_s(caller, ino))
         try:
-            _, number = await self._files.open(ino, flags, kill_privileges=kill_privileges, refuse=refuse)
+            _, number = await self._files.open(
+                ino, flags, kill_privileges=kill_privileges, refuse=refuse, uid=caller.uid
+            )
         except NotFound:
             self._retries.refuse(caller, ino, OPEN_S)
             raise Stale from None

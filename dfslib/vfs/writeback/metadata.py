@@ -457,7 +457,9 @@ class MetadataWriteback:
 
     def _empty(self, request: wire.SetAttr) -> wire.Result:
         """Queue a truncation to 0 bytes. The result of any other depends on where the file has holes."""
-        if request != wire.SetAttr(request.ino, size=0, kill_privileges=request.kill_privileges):
+        if request != wire.SetAttr(
+            request.ino, size=0, kill_privileges=request.kill_privileges, caller_uid=request.caller_uid
+        ):
             raise NotLeased
         version, now_ns = self._keys.version(request.ino), self._clock.wall_ns()
         attr = self._keys.empty(request, now_ns)

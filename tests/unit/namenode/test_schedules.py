@@ -15,11 +15,8 @@ from dfslib.namenode.history.schedules.retention import (
     DAY_NS,
     HOUR_NS,
     MINUTE_NS,
-    PINS_MAX,
     WEEK_NS,
-    Pin,
     is_kept,
-    kept_pins,
 )
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots import freeing, table
@@ -27,10 +24,8 @@ from dfslib.namenode.history.snapshots.check import check
 from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.history.snapshots.table import Kind
 from dfslib.namenode.history.space.own_disk import OwnDisk
-from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.principal import Principal
 from dfslib.runtime.clocks import Clock
-from dfslib.tree import records, unlink
+from dfslib.tree import keys, records, unlink
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import NewInode, create
 from tests.interleaving import chance
@@ -62,12 +57,8 @@ class Tree:
 
         return await self.change(make)
 
-    async def remove(self, name, token=""):
-        def remove(txn):
-            self.undo.before_delete(Context(who=Principal(token)), by_names([name]), txn)
-            unlink.detach(txn, ROOT, name, self.now_ns)
-
-        await self.change(remove)
+    async def remove(self, name):
+        await self.change(lambda txn: unlink.detach(txn, ROOT, name, self.now_ns))
 
     async def run(self, for_ns, *, busy, step_ns=5 * MINUTE_NS):
         for _ in range(for_ns // step_ns):
@@ -117,18 +108,6 @@ def test_a_busy_week_leaves_an_hour_a_day_and_a_week():
     assert max(ages) < WEEK_NS
 
 
-def test_the_first_delete_of_a_burst_outlasts_hourly_deletes_and_a_slow_script():
-    pins, now_ns = [], MIDNIGHT_NS
-    pauses = [HOUR_NS] * 100 + [10 * MINUTE_NS] + [10**6] * 500 + [2 * HOUR_NS] + [2 * MINUTE_NS] * 200
-    for generation, pause_ns in enumerate(pauses):
-        now_ns += pause_ns
-        pins = kept_pins([*pins, Pin(generation, now_ns, pause_ns)], now_ns)
-        assert len(pins) <= 80
-        assert generation != 600 or 100 in {pin.generation for pin in pins}
-    assert 601 in {pin.generation for pin in pins}
-    assert kept_pins(pins, now_ns + WEEK_NS) == []
-
-
 @on_a_tree
 async def test_an_idle_tree_commits_nothing_and_keeps_its_state_for_a_week_after_a_change(tree, _):
     await tree.run(10 * MINUTE_NS, busy=False)
@@ -172,40 +151,16 @@ async def test_a_clock_that_jumps_back_stops_nothing(tree, _):
 
 
 @on_a_tree
-async def test_many_deletes_keep_few_snapshots_and_the_state_before_the_first(tree, _):
-    names = [b"%d" % number for number in range(60)]
-    for name in names:
-        await tree.make(name)
-    await tree.run(10 * MINUTE_NS, busy=False)
-    (unchanged,) = tree.snapshots()
-    for name in names:
-        await tree.remove(name)
-    assert len({one.name for one in tree.snapshots()}) == len(tree.snapshots()) == 17
+async def test_a_snapshot_that_format_10_took_before_a_delete_expires_after_its_week(tree, _):
+    def take(txn):
+        taken = table.take(txn, records.get_attr(txn, ROOT), b"auto-old", Kind.DELETE, tree.now_ns)
+        txn.put(keys.AUTOMATIC, records.encode((None, [(taken.generation, tree.now_ns, 0, "token")], tree.now_ns)))
+
+    await tree.raw.transact(take)
     await tree.run(6 * DAY_NS, busy=False, step_ns=HOUR_NS)
-    assert tree.snapshots()[0].generation == unchanged.generation
+    assert len(tree.snapshots(Kind.DELETE)) == 1
     await tree.run(2 * DAY_NS, busy=False, step_ns=HOUR_NS)
-    assert len(tree.snapshots()) == 1
-
-
-@on_a_tree
-async def test_one_clients_deletes_do_not_evict_anothers_snapshot(tree, _):
-    for number, token in enumerate(["script"] * 3 + ["user"] + ["script"] * 20):
-        await tree.make(b"%d" % number)
-        await tree.remove(b"%d" % number, token)
-        if token == "user":
-            users = tree.snapshots()[-1]
-    assert users in tree.snapshots()
-    assert len(tree.snapshots()) == 18
-
-
-def test_the_pins_of_many_clients_are_bounded_and_those_with_the_most_lose_them():
-    clients = ["user"] + [f"script {number % 4}" for number in range(300)] + [f"once {n}" for n in range(200)]
-    pins = []
-    for generation, client in enumerate(clients):
-        pins = kept_pins([*pins, Pin(generation, MIDNIGHT_NS, HOUR_NS, client)], MIDNIGHT_NS)
-        assert len(pins) <= PINS_MAX
-        assert generation > 400 or pins[0].client == "user"
-    assert [pin.client for pin in pins] == clients[-PINS_MAX:]
+    assert tree.snapshots(Kind.DELETE) == []
 
 
 @on_a_tree

@@ -14,7 +14,6 @@ from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.api.http.history.changes import HistoryChangeRoutes
 from dfslib.namenode.api.http.history.snapshots import SnapshotRoutes
-from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
@@ -77,14 +76,13 @@ class _Request:
 
 class VolumeRoutes:
     def __init__(
-        self, engine: MetadataReader, service: Service, paths: Paths, runner: Volumes, undo: Undo,
+        self, engine: MetadataReader, service: Service, paths: Paths, runner: Volumes,
         snapshots: SnapshotRoutes, history: HistoryChangeRoutes,
     ) -> None:  # fmt: skip
         self._engine = engine
         self._service = service
         self._paths = paths
         self._volumes = runner
-        self._undo = undo
         self._snapshots = snapshots
         self._history = history
         self._actions = {
@@ -146,7 +144,6 @@ class VolumeRoutes:
             volume = self._service.unless_done(context, operation.check)
             if isinstance(volume, Volume):
                 await self._open(request, volume.subdir)
-                context = replace(context, prepare=partial(self._undo.before_delete, context, place_of(volume.subdir)))
         await self._volumes.run(operation, context)
         if data:
             await self._paths.until_snapshots_expire()

@@ -1,7 +1,7 @@
 """The transactions that take automatic snapshots, and that delete expired snapshots of any kind.
 
-Periodic snapshots (`Kind.AUTO`) supersede one another. One that precedes a recursive delete is kept by a pin instead,
-and so is the periodic one that takes its place if nothing has changed.
+Periodic snapshots (`Kind.AUTO`) supersede one another. Before format 11, snapshots were also taken or pinned before
+recursive deletes. Their pins keep them for a week.
 
 Ages must survive a wrong clock. While any snapshot is ageing, the time is stored every hour. A much larger gap is a
 jump or an outage, and is not counted towards the age of the snapshots that existed then.
@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.model import ROOT
-from dfslib.namenode.history.schedules.retention import HOUR_NS, WEEK_NS, Pin, dated_name, is_kept, kept_pins
+from dfslib.namenode.history.schedules.retention import HOUR_NS, WEEK_NS, Pin, dated_name, is_kept
 from dfslib.namenode.history.snapshots import rows, table
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.tree import keys, records
@@ -86,33 +86,6 @@ def take_periodic(txn: Txn, now_ns: int) -> Snapshot | None:
     if (previous := newest_periodic(snapshots)) is not None:
         table.put(txn, replace(previous, superseded_ns=now_ns))
     return _take(txn, Kind.AUTO, now_ns)
-
-
-def take_before_delete(txn: Txn, now_ns: int, client: str, in_use: int = 0) -> None:
-    """Make sure that a snapshot has the present state, and pin it. Call this before the transaction changes the tree.
-
-    To bound their number it may delete earlier ones, but not the generation `in_use`. Each `client` has a share.
-    """
-    snapshots = table.read_all(txn)
-    state = _after_jump(get_state(txn), snapshots, now_ns)
-    current = next((one for one in reversed(snapshots) if one.is_automatic), None)
-    if current is None or rows.exist_from(txn, current.generation):
-        if len(snapshots) >= table.SNAPSHOTS_MAX:
-            return
-        current = _take(txn, Kind.DELETE, now_ns)
-    existing = {one.generation: one for one in snapshots}
-    pins = [pin for pin in state.pins if pin.generation in existing]
-    last = next((pin for pin in reversed(pins) if pin.client == client), None)
-    quiet_ns = WEEK_NS if last is None else abs(now_ns - last.time_ns)
-    if last is not None and last.generation == current.generation:
-        quiet_ns = max(quiet_ns, last.quiet_ns)
-        pins.remove(last)
-    kept = {*kept_pins([*pins, Pin(current.generation, now_ns, quiet_ns, client)], now_ns)}
-    kept.update([pin for pin in pins if pin.generation == in_use][-1:])
-    for generation in sorted({pin.generation for pin in pins} - {pin.generation for pin in kept}):
-        if existing[generation].kind is Kind.DELETE:
-            table.remove(txn, generation)
-    _put_state(txn, replace(state, pins=tuple(sorted(kept)), seen_ns=now_ns))
 
 
 def plan_expiry(txn: ReadTxn, now_ns: int, default: bool) -> Expiry | None:

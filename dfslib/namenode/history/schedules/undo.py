@@ -1,20 +1,16 @@
-"""Takes automatic snapshots, periodically and before destructive requests, and deletes expired snapshots."""
+"""Takes automatic snapshots periodically, and deletes expired snapshots."""
 
 from __future__ import annotations
 
 import logging
 from typing import Final, Protocol
 
-from dfslib.errors import DfsError
-from dfslib.model import Attr
 from dfslib.namenode.history.schedules import automatic
 from dfslib.namenode.history.snapshots import table
-from dfslib.namenode.operations.context import Context
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.tree import records
-from dfslib.tree.operations.places import ByPath
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 
 log = logging.getLogger("dfs.snapshots")
 
@@ -47,7 +43,7 @@ class Undo:
         if now_s < self._due_s:
             return
         self._due_s = now_s + _EVERY_S
-        if self._engine.read(lambda txn: self._may_take(txn) and automatic.has_changed(txn)):
+        if self._engine.read(lambda txn: self.may_keep(txn) and automatic.has_changed(txn)):
             await self._engine.transact(lambda txn: self.is_on(txn) and automatic.take_periodic(txn, self._wall_ns()))
 
     async def expire(self) -> None:
@@ -58,32 +54,10 @@ class Undo:
             level = logging.DEBUG if one.is_automatic else logging.INFO
             log.log(level, event("snapshot expired", name=one.name.decode(), id=one.generation))
 
-    def before_delete(self, context: Context, place: ByPath, txn: Txn) -> None:
-        """Take a snapshot if `place`, which the transaction will remove, is a directory that is not empty."""
-        attr = _find(txn, place)
-        if attr is not None and attr.is_dir and not records.is_empty(txn, attr.ino) and self._may_take(txn):
-            automatic.take_before_delete(txn, self._wall_ns(), _client(context))
-
-    def before_overwrite(self, context: Context, place: ByPath, source: table.Snapshot, txn: Txn) -> None:
-        """Take a snapshot if `place` exists, which the transaction will overwrite from `source`."""
-        if _find(txn, place) is not None and self._may_take(txn):
-            automatic.take_before_delete(txn, self._wall_ns(), _client(context), source.generation)
-
-    def _may_take(self, txn: ReadTxn) -> bool:
+    def may_keep(self, txn: ReadTxn) -> bool:
+        """Return whether automatic history grows now: periodic snapshots and versions."""
         return self.is_on(txn) and self._disk.has_space
 
     def _first_wait_s(self, txn: ReadTxn) -> float:
         last = automatic.newest_periodic(table.read_all(txn)) or records.get_cluster(txn)
         return 0.0 if last is None else _EVERY_S - abs(self._wall_ns() - last.created_ns) / 1e9
-
-
-def _client(context: Context) -> str:
-    """Return what identifies a client: the token, or the address if there is none."""
-    return context.who.token or context.address
-
-
-def _find(txn: ReadTxn, place: ByPath) -> Attr | None:
-    try:
-        return place.entry(txn).attr
-    except DfsError:  # the operation reports it, as far as its client may know
-        return None

@@ -33,7 +33,7 @@ class Kind(enum.StrEnum):
     MONTHLY = "monthly"
     AUTO = "auto"
     DELETE = "delete"
-    """An automatic snapshot that precedes a recursive delete."""
+    """An automatic snapshot from before format 11, which preceded a recursive delete."""
 
 
 class Snapshot(msgspec.Struct, frozen=True, array_like=True):

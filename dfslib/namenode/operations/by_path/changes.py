@@ -37,6 +37,7 @@ from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import make_directories
 from dfslib.tree.exports import require_entries
 from dfslib.tree.immutable import require_mutable
+from dfslib.tree.keeping import REPLACE
 from dfslib.tree.lookup import Location, is_within, nearest
 from dfslib.tree.operations.contents import Write, not_a_file
 from dfslib.tree.operations.names import RemovalKind, remove_name
@@ -280,9 +281,9 @@ def vacate(txn: Txn, new: Attr, target: Location, overwrite: Overwrite, locks: L
         raise NotPermitted("the source and the destination are the same")
     end_locks(txn, target, locks)
     if overwrite is Overwrite.SAME_KIND:
-        remove_name(txn, target, RemovalKind.EMPTY_DIRECTORY if new.is_dir else RemovalKind.FILE, now_ns)
+        remove_name(txn, target, RemovalKind.EMPTY_DIRECTORY if new.is_dir else RemovalKind.FILE, now_ns, REPLACE)
     else:
-        remove_name(txn, target, RemovalKind.TREE, now_ns)
+        remove_name(txn, target, RemovalKind.TREE, now_ns, REPLACE)
         if old.is_dir or new.is_dir:
             txn.end_step()  # a separate event
 

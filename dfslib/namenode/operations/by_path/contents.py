@@ -180,7 +180,7 @@ class Assemble(Operation, frozen=True):
         if not self.upload.ino:
             return Done(begin_upload(txn, self.upload.digest, self.source.replication, now_ns))
         file = get_upload(txn, self.upload)
-        if records.find_attr(txn, self.source.ino) is None:
+        if (source := records.find_attr(txn, self.source.ino)) is None or source.is_sealed:
             raise SourceChanged("the source of the copy has just been removed")
         pieces, reached = read_spans(txn, self.source.ino, self.spans, file.size, EXTENTS_MAX)
         content.write_content(txn, file.ino, 0, pieces, now_ns)

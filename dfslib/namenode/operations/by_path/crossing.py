@@ -27,6 +27,7 @@ from dfslib.namenode.operations.projects import require_not_leased
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import NewInode, create
+from dfslib.tree.keeping import DISCARD, Removal
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.names import RemovalKind, remove_name
@@ -186,7 +187,7 @@ class Discard(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         txn.delete(keys.STAGED_MOVES + self.place.name)
         if records.get_stored_dentry(txn, self.place.parent, self.place.name) is not None:
-            remove_name(txn, self.place.entry(txn), RemovalKind.TREE, now_ns)
+            remove_name(txn, self.place.entry(txn), RemovalKind.TREE, now_ns, DISCARD)
         return Done(None)
 
 
@@ -226,7 +227,7 @@ def move_across(
             require_not_leased(whole, copy.ino, mounts.leased_among)
         txn.delete(keys.STAGED_MOVES + staged.place.name)
         top = rename(whole, Name(staged.place.parent, staged.place.name), Name(target.parent, target.name), now_ns).ino
-    remove_name(txn, source, RemovalKind.TREE, now_ns)
+    remove_name(txn, source, RemovalKind.TREE, now_ns, Removal(is_kept=False, heir=top))
     if written:
         raise MayBeWritten(written)
     if not is_complete:  # only now, so that nothing is copied for a move that is refused anyway

@@ -20,6 +20,7 @@ from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import keys, records
 from dfslib.tree.buckets import is_in_buckets
+from dfslib.tree.keeping import Removal
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import unrestricted, user_of
@@ -29,6 +30,8 @@ from dfslib.wire.objects import Acl
 
 _KEPT: Final = b""
 """The value of IMPLICIT for a directory that S3 has emptied, and must not remove."""
+_PRUNE: Final = Removal(is_thinned=False)
+"""A prefix comes and goes with its objects. Thinning its versions would drop those of different keys."""
 
 
 def mark_prefixes(txn: Txn, directory: InodeId, last_before: InodeId) -> None:
@@ -67,7 +70,7 @@ def _prune(txn: Txn, directory: InodeId, names: list[bytes], kept: int, now_ns: 
                 unrestricted(txn).put(keys.xattr(directory, IMPLICIT), _KEPT)
             if not mark or len(names) <= kept or has_own_settings(txn, attr):
                 return
-            remove_name(txn, Location(attr.parent, names.pop(), attr), RemovalKind.EMPTY_DIRECTORY, now_ns)
+            remove_name(txn, Location(attr.parent, names.pop(), attr), RemovalKind.EMPTY_DIRECTORY, now_ns, _PRUNE)
             directory = attr.parent
 
 

@@ -20,6 +20,7 @@ from dfslib.namenode.operations.by_path.references import move_references
 from dfslib.security.modes import READ, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import DEFAULT_FILE, NewInode, create
+from dfslib.tree.keeping import REPLACE
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file
 from dfslib.tree.operations.names import RemovalKind, remove_name
@@ -92,7 +93,7 @@ def copy_xattrs(txn: Txn, source: InodeId, target: InodeId, without: Container[b
 
 def _renew(txn: Txn, location: Location, old: Attr, ino: InodeId, now_ns: int) -> Attr:
     """Give a file's name and attributes to a new, empty inode. Its number is `ino`, unless that is 0."""
-    remove_name(txn, location, RemovalKind.FILE, now_ns)
+    remove_name(txn, location, RemovalKind.FILE, now_ns, REPLACE)
     made = create(txn, location.parent, location.name, NewInode(type=FileType.FILE, mode=0, ino=ino), now_ns)
     new = replace(old, ino=made.ino, nlink=1, size=0, allocated=0, capability=b"", project=made.project)
     records.put_attr(txn, new)

@@ -30,6 +30,7 @@ from dfslib.tree.acls import limited_mode
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
 from dfslib.tree.exports import require_entries
+from dfslib.tree.keeping import REPLACE
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file
@@ -157,7 +158,7 @@ def _vacate(txn: Txn, place: Named, change: Change, now_ns: int) -> Location:
     if found.attr is None or (is_content and found.attr.type is FileType.FILE):
         return found
     txn.end_step()  # events report the removal before the new name
-    remove_name(txn, found, RemovalKind.FILE, now_ns)
+    remove_name(txn, found, RemovalKind.FILE, now_ns, REPLACE)
     txn.end_step()
     return found._replace(attr=None)
 

@@ -16,7 +16,6 @@ from dfslib.model import InodeId
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
 from dfslib.namenode.api.http.history.versions import Version, Versions, by_names
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
-from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots import purging, table
 from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.restoring import Position, Stage
@@ -79,8 +78,7 @@ class _Purge(msgspec.Struct):
 
 
 class HistoryChangeRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, undo: Undo, clock: Clock) -> None:
-        self._undo = undo
+    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, clock: Clock) -> None:
         self._engine = engine
         self._paths = paths
         self._service = service
@@ -173,11 +171,8 @@ class HistoryChangeRoutes:
             part = RestorePart(
                 source.place, source.snapshot, by_names(to), is_in_place, mode, position, path.who, done, stage
             )
-            is_first_overwrite = mode is RestoreMode.OVERWRITE and position is None
-            snapshot_first = partial(self._undo.before_overwrite, context, part.place, source.snapshot)
-            prepare = snapshot_first if is_first_overwrite else context.prepare
             try:
-                await self._service.run(part, msgspec.structs.replace(context, prepare=prepare))
+                await self._service.run(part, context)
             except QuotaExceeded:
                 if stage is not Stage.NORMAL or mode is RestoreMode.KEEP:
                     raise
