@@ -94,12 +94,14 @@ def copies_of_seed(txn: ReadTxn, files: int) -> Iterator[tuple[bytes, bytes]]:
     )
 
 
-def fill(folder: Path, files: int) -> None:
+def fill(
+    folder: Path, files: int, make: Callable[[ReadTxn, int], Iterator[tuple[bytes, bytes]]] = copies_of_seed
+) -> None:
     """Add the files to the store, and update its hash chain as if clients had committed them."""
     with lmdb.open(str(folder), map_size=1 << 37, sync=False) as env:
         with env.begin() as txn:
             seeded = LmdbTxn(txn)
-            head, rest = decode_lineage(seeded.get(LINEAGE) or b""), copies_of_seed(seeded, files)
+            head, rest = decode_lineage(seeded.get(LINEAGE) or b""), make(seeded, files)
         digest = Digest(head.digest)
         while batch := list(itertools.islice(rest, _BATCH)):
             with env.begin(write=True) as txn:

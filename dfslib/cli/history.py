@@ -28,30 +28,49 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json(found.as_json())
         return
-    rows = [["MODIFIED", "SIZE", "SNAPSHOT", "READ AT"]]
+    rows = [["MODIFIED", "SIZE", "SNAPSHOT", "UNTIL", "BY", "READ AT"]]
     for version in found.versions:
-        size = size_of(version, is_human=args.human)
-        snapshot = on_one_line(version.snapshot or "(live)")
-        rows.append([format_time(version.info.mtime), size, snapshot, on_one_line(version.source)])
-    invocation.lines(align(rows, "lrll"))
+        size, snapshot = size_of(version, is_human=args.human), on_one_line(version.snapshot or "(live)")
+        modified = format_time(version.info.mtime)
+        rows.append([modified, size, snapshot, end_of(version), author_of(version), on_one_line(version.source)])
+    invocation.lines(align(rows, "lrllll"))
     if found.more:
         invocation.write_error(f"dfs: only the newest {len(found.versions)} versions are shown")
 
 
 def size_of(version: Version, *, is_human: bool) -> str:
-    """Format the size of a file, or the type of anything else."""
-    if not version.info.is_file:
+    """Format the size of a file or of the files in a directory, or the type of anything else."""
+    if (contents := version.contents) is None and not version.info.is_file:
         return version.info.type
-    return human(version.info.size) if is_human else str(version.info.size)
+    size = version.info.size if contents is None else contents.bytes
+    return (human(size) if is_human else str(size)) + ("+" if contents is not None and contents.partial else "")
+
+
+def end_of(version: Version) -> str:
+    """Format when and how a version stopped being live, or when a snapshot last saw it."""
+    if version.removal is not None:
+        return f"{format_time(version.removal.time_ns / 1e9)} {version.removal.reason}"
+    return "-" if version.snapshot_ns is None else f"{format_time(version.snapshot_ns / 1e9)} last seen"
+
+
+def author_of(version: Version) -> str:
+    """Format who deleted or replaced a version, and from where."""
+    if (removal := version.removal) is None:
+        return "-"
+    token = removal.token_name or removal.token
+    who = token or "anonymous" if removal.uid is None else f"uid {removal.uid}" + (token and f" ({token})")
+    words = [who, removal.mount and f"on {removal.mount}", removal.address and f"from {removal.address}"]
+    return on_one_line(" ".join(filter(None, words)))
 
 
 COMMAND = Command(
     examples="""\
   dfs history /team/report.odt
-  dfs get /team/.snapshots/auto-20270109-143000/report.odt             download a version
-  dfs undelete /team/report.odt --snapshot auto-20270109-143000 --force    replace the file with it
+  dfs get /team/.snapshots/@4711/report.odt                  download a version, from its READ AT
+  dfs undelete /team/report.odt --snapshot @4711 --force     replace the file with it
 
-Versions come from snapshots, and are listed newest first. One that was replaced between two snapshots is not kept.""",
+The list is newest first. @ID is what was kept when the path was deleted or replaced, and any other name is a snapshot.
+The size of a directory is that of its files; + means that there are more than were counted.""",
     configure=_configure,
     run=_run,
 )

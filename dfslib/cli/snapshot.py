@@ -174,18 +174,20 @@ def _purge(args: argparse.Namespace, invocation: Invocation) -> None:
     path = on_one_line(args.path)
     if not args.yes and not sys.stdin.isatty():
         raise UsageError("snapshot purge cannot be undone and needs confirmation: run it on a terminal, or add --yes")
-    question = f"Remove all files at or below {path} from every snapshot? This cannot be undone. [y/N] "
+    question = f"Remove all files at or below {path} from all versions and snapshots? This cannot be undone. [y/N] "
     if not args.yes and not invocation.confirmed(question):
         invocation.complain("nothing was purged")
         return
     files = invocation.namenode.purge(args.path)
     is_live = invocation.namenode.exists(args.path)
     if not files and not is_live:  # after a typing error, the secret is still there
-        raise FileNotFoundError(errno.ENOENT, "nothing was purged: no snapshot has a file at or below it", args.path)
+        raise FileNotFoundError(
+            errno.ENOENT, "nothing was purged: no version or snapshot has a file at or below it", args.path
+        )
     if args.json:
         invocation.json({"files": files})
     elif not invocation.quiet:
-        invocation.line(f"purged {counted(files, 'file')} from all snapshots")
+        invocation.line(f"purged {counted(files, 'file')} from all versions and snapshots")
     if is_live:
         invocation.write_error(f"dfs: {path} still exists, and new snapshots will include it")
 
@@ -209,7 +211,7 @@ COMMAND = Command(
   dfs snapshot rollback /team v1            make /team equal to v1; takes a snapshot first
   dfs snapshot lock /team v1 --lock 30d     no token can delete it for 30 days; create takes --lock too
   dfs snapshot rm /team v1
-  dfs snapshot purge /team/secret.key       remove files from all snapshots, for good
+  dfs snapshot purge /team/secret.key       remove files from all history, for good
   dfs snapshot schedule /team --daily 30    take one every day, and keep 30
   dfs snapshot schedule /team --lock 14d    lock each of its new snapshots
   dfs snapshot schedule [/team]             list the schedules

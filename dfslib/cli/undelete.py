@@ -1,18 +1,19 @@
-"""The `dfs undelete` command: restore deleted files or older versions from snapshots."""
+"""The `dfs undelete` command: restore deleted files or older versions."""
 
 from __future__ import annotations
 
 import argparse
 import errno
 
+from msgspec.structs import replace
+
 from dfslib.cli.command import Command, add_human, add_json
-from dfslib.cli.history import size_of
+from dfslib.cli.history import author_of, end_of, size_of
 from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.moments import moment
 from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.snapshot import entries, report_missing, snapshot_name
-from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
 
 
@@ -20,8 +21,8 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("path", metavar="PATH", type=remote_path, help="what to restore; patterns are not expanded")
     parser.add_argument("-l", "--list", action="store_true", help="only list what was deleted below the directory")
     source = parser.add_mutually_exclusive_group()
-    source.add_argument("--at", metavar="TIME", type=moment, help="restore from the last snapshot before this time")
-    source.add_argument("--snapshot", metavar="NAME", type=snapshot_name, help="restore from this snapshot")
+    source.add_argument("--at", metavar="TIME", type=moment, help="restore what the path had at this time")
+    source.add_argument("--snapshot", metavar="NAME", type=snapshot_name, help="a snapshot, or an @ID from dfs history")
     parser.add_argument("--to", metavar="PATH", type=remote_path, help="restore to this DFS path instead")
     parser.add_argument("-f", "--force", action="store_true", help="overwrite existing files")
     add_human(parser)
@@ -53,10 +54,12 @@ def _restore(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.json:
         invocation.json(done.as_json())
     elif not invocation.quiet and done.restored:
-        source = on_one_line(done.snapshots[0]) if len(done.snapshots) == 1 else f"{len(done.snapshots)} snapshots"
+        source = on_one_line(done.snapshots[0]) if len(done.snapshots) == 1 else f"{len(done.snapshots)} versions"
         invocation.line(f"restored {entries(done.restored)} from {source} to {on_one_line(target)}")
     elif not invocation.quiet and not invocation.failed:
         invocation.line(f"nothing to restore; dfs history {invocation.name(args.path)} lists older versions")
+    if done.may_be_older:
+        invocation.write_error("dfs: this may not be the latest content: what was deleted was not kept as a version")
     if done.kept:
         invocation.write_error(f"dfs: kept {entries(done.kept)} that changed since; --force overwrites them")
 
@@ -67,19 +70,20 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
     except FileNotFoundError as error:
         text = "--list needs a directory that exists: list its parent, or use dfs history for a deleted path"
         raise FileNotFoundError(errno.ENOENT, text, args.path) from error
+    while found.after is not None:
+        rest = invocation.namenode.deleted(args.path, after=found.after)
+        found = replace(rest, versions=found.versions + rest.versions)
     if args.json:
         invocation.json(found.as_json())
         return
     if not found.versions:
-        invocation.line(f"no snapshot has a deleted entry below {on_one_line(args.path)}")
+        invocation.line(f"no version or snapshot has a deleted entry below {on_one_line(args.path)}")
         return
-    rows = [["LAST SEEN", "SIZE", "SNAPSHOT", "PATH"]]
+    rows = [["UNTIL", "SIZE", "SNAPSHOT", "BY", "PATH"]]
     for version in found.versions:
-        seen, size = format_time((version.snapshot_ns or 0) / 1e9), size_of(version, is_human=args.human)
-        rows.append([seen, size, on_one_line(version.snapshot or ""), on_one_line(version.path)])
-    invocation.lines(align(rows, "lrll"))
-    if found.more:
-        invocation.write_error(f"dfs: only the first {len(found.versions)} are shown; list a subdirectory for more")
+        size, snapshot = size_of(version, is_human=args.human), on_one_line(version.snapshot or "")
+        rows.append([end_of(version), size, snapshot, author_of(version), on_one_line(version.path)])
+    invocation.lines(align(rows, "lrlll"))
 
 
 COMMAND = Command(

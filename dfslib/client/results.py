@@ -434,10 +434,36 @@ class NewSnapshot(SnapshotInfo, frozen=True):
     exports: tuple[str, ...]
 
 
+class Removal(Result, frozen=True):
+    """How a version stopped being live: it was `deleted`, `replaced` or `truncated` at `time_ns`, by this client.
+
+    `token` is the id of its token or S3 key, and `token_name` the name while that exists. `mount` names the mount or
+    gateway that it used. `uid` is that of the calling process on a mount, and otherwise the token's, if it has one.
+    """
+
+    reason: str
+    time_ns: int
+    token: str
+    token_name: str
+    uid: int | None
+    address: str
+    mount: str
+
+
+class Contents(Result, frozen=True):
+    """The files below a directory. If `partial`, there are more: too many to count, or you may not list them."""
+
+    files: int
+    bytes: int
+    partial: bool
+
+
 class Version(Result, frozen=True):
     """A version of the entry at `path`, which can be read at the path `source`.
 
-    `snapshot` is the newest snapshot that has it, taken at `snapshot_ns`. Both are None for the live version.
+    `snapshot` is what to restore it from: the name of a snapshot, or `@ID` for what was kept when it was deleted or
+    replaced. `snapshot_ns` is the time of that. Both are None for the live version. `removal` is None if only snapshots
+    have it, and `contents` for anything but a directory.
     """
 
     path: str
@@ -445,19 +471,23 @@ class Version(Result, frozen=True):
     snapshot_ns: int | None
     source: str
     info: FileInfo
+    removal: Removal | None = None
+    contents: Contents | None = None
 
     def as_json(self) -> dict[str, Any]:
         return super().as_json() | {"info": self.info.as_json()}
 
 
 class Versions(Result, frozen=True):
-    """A list of versions. `more` is set if the namenode cut it at its limit."""
+    """A list of versions. `more` is set if it was cut at its limit. `deleted` then continues with `after`."""
 
     versions: tuple[Version, ...]
     more: bool
+    after: str | None = None
 
     def as_json(self) -> dict[str, Any]:
-        return {"versions": [version.as_json() for version in self.versions], "more": self.more}
+        found = {"versions": [version.as_json() for version in self.versions], "more": self.more}
+        return found if self.after is None else found | {"after": self.after}
 
 
 class Difference(Result, frozen=True):
@@ -486,6 +516,8 @@ class Restored(Result, frozen=True):
     saved_as: str | None
     missing: tuple[str, ...] = ()
     """The files that were not restored, because the snapshot has lost their data to free space."""
+    may_be_older: bool = False
+    """No source was named, and something may have had newer content when it was deleted, which was not kept."""
 
 
 class TokenInfo(Result, frozen=True):

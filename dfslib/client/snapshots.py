@@ -8,12 +8,16 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
+from msgspec.structs import asdict, replace
+
 from dfslib.client import remote_paths
 from dfslib.client.operations import Operations, directory_request, format_time, query
 from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import (
+    Contents,
     Difference,
     NewSnapshot,
+    Removal,
     Restored,
     Schedules,
     SnapshotInfo,
@@ -47,14 +51,15 @@ class Snapshots:
         self.transport = transport
 
     def history(self, path: RemotePath) -> Versions:
-        """Return the versions of a path, newest first. Raises FileNotFoundError if it is neither live nor in a
-        snapshot.
-        """
+        """Return the versions of a path, newest first. Raises FileNotFoundError if it has none and is not live."""
         return self._versions(path, "op=versions")
 
-    def deleted(self, path: RemotePath = "/") -> Versions:
-        """Return the deleted entries below a directory, sorted by path. A directory stands for everything in it."""
-        return self._versions(path, "op=deleted")
+    def deleted(self, path: RemotePath = "/", *, limit: int | None = None, after: str | None = None) -> Versions:
+        """Return the deleted entries below a directory, sorted by path. A directory stands for everything in it.
+
+        The result has up to `limit` entries, at most 10,000. If it has `more`, pass its `after` to get the next ones.
+        """
+        return self._versions(path, query(op="deleted", limit=limit, after=after))
 
     def undelete(
         self,
@@ -68,9 +73,9 @@ class Snapshots:
     ) -> Restored:
         """Restore a file or a tree from history, with its owners, times, links and extended attributes.
 
-        The source is `snapshot`, or the last snapshot before the time `at` (seconds since the epoch, or a datetime), or
-        else the newest that has the path. Without either, a directory that still exists gets back each entry that
-        `deleted` lists, and `on_error` is called for those that fail.
+        The source is `snapshot`, which may be that of any version that `history` lists, or what the path had at the
+        time `at` (seconds since the epoch, or a datetime), or else its newest version. Without either, a directory that
+        still exists gets back each entry that `deleted` lists, and `on_error` is called for those that fail.
 
         `to` is the full path of the result, by default `path`. Directories are merged. Existing files are kept unless
         `force` is set; if the path itself is such a file, FileExistsError is raised.
@@ -133,7 +138,7 @@ class Snapshots:
         return self._steps(path, "op=rollback", snapshot_name(name))
 
     def purge(self, path: RemotePath) -> int:
-        """Remove the files at or below `path` from every snapshot, for good, and return their number.
+        """Remove the files at or below `path` from all versions and snapshots, for good, and return their number.
 
         Live files stay. Needs an admin token. If a locked snapshot has some of the files, the others are purged, and
         PermissionError is raised.
@@ -170,25 +175,21 @@ class Snapshots:
     def _restore_deleted(
         self, path: RemotePath, to: RemotePath | None, force: bool, on_error: Callable[[OSError], None]
     ) -> Restored:
-        """Restore each deleted entry below a directory from the newest snapshot that has it."""
+        """Restore the newest version of each deleted entry below a directory."""
         top = remote_paths.plain(path).rstrip("/")
-        tried: set[str] = set()
         results: list[Restored] = []
+        after = None
         while True:
-            deleted = self.deleted(path)
-            untried = [version for version in deleted.versions if version.path not in tried]
-            for version in untried:
-                tried.add(version.path)
+            deleted = self.deleted(path, after=after)
+            for version in deleted.versions:
                 try:
                     target = None if to is None else remote_paths.join(to, _below(top, version.path))
-                    results.append(self._restore(version.path, version.snapshot, None, target, force))
+                    done = self._restore(version.path, version.snapshot, None, target, force)
+                    is_as_deleted = version.removal is not None and version.removal.reason == "deleted"
+                    results.append(replace(done, may_be_older=not is_as_deleted))
                 except OSError as error:
                     on_error(error)
-            if not deleted.more:
-                return _total(results)
-            if not untried:  # entries that failed, or were restored elsewhere, still fill the list
-                text = "only some of the deleted entries were restored: continue with each subdirectory, or give a time"
-                on_error(OSError(errno.E2BIG, text, remote_paths.given(path)))
+            if (after := deleted.after) is None:
                 return _total(results)
 
     def _restore(
@@ -207,7 +208,7 @@ class Snapshots:
         body = self.transport.decode(
             self.transport.send(directory_request("GET", routes.HISTORY, path, text)), VersionsBody
         )
-        return Versions(tuple(map(_version_of, body.versions)), body.more)
+        return Versions(tuple(map(_version_of, body.versions)), body.more, body.after)
 
 
 def run_steps(send: Callable[[str], RestoreBody], text: str, snapshot: bytes | None, at: str | None = None) -> Restored:
@@ -216,9 +217,8 @@ def run_steps(send: Callable[[str], RestoreBody], text: str, snapshot: bytes | N
     after = None
     while True:
         body = send("&".join(filter(None, [text, query(snapshot=snapshot, at=at, after=after)])))
-        results.append(
-            Restored((body.snapshot,), body.restored, body.kept, body.removed, body.saved_as, tuple(body.missing))
-        )
+        counts = body.restored, body.kept, body.removed
+        results.append(Restored((body.snapshot,), *counts, body.saved_as, tuple(body.missing), body.may_be_older))
         if body.after is None:
             return _total(results)
         snapshot, at, after = snapshot_name(body.snapshot), None, body.after
@@ -248,7 +248,10 @@ def _below(top: str, path: str) -> str:
 
 def _version_of(body: VersionBody) -> Version:
     source = _path(body.attr.path, body.attr.path_bytes)
-    return Version(_path(body.path, body.path_bytes), body.snapshot, body.snapshot_ns, source, info_of_body(body.attr))
+    removal = None if body.removal is None else Removal(**asdict(body.removal))
+    contents = None if body.contents is None else Contents(**asdict(body.contents))
+    path, info = _path(body.path, body.path_bytes), info_of_body(body.attr)
+    return Version(path, body.snapshot, body.snapshot_ns, source, info, removal, contents)
 
 
 def _total(results: list[Restored]) -> Restored:
@@ -259,4 +262,5 @@ def _total(results: list[Restored]) -> Restored:
         sum(one.removed for one in results),
         next((one.saved_as for one in results if one.saved_as), None),
         tuple(dict.fromkeys(path for one in results for path in one.missing)),
+        any(one.may_be_older for one in results),
     )

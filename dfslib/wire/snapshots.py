@@ -52,11 +52,36 @@ class NewSnapshotBody(msgspec.Struct, frozen=True):
     exports: list[str]
 
 
+class RemovalBody(msgspec.Struct, frozen=True, kw_only=True):
+    """How a version stopped being live: it was `deleted`, `replaced` or `truncated` at `time_ns`.
+
+    `token` is the id of the client's token or S3 key, and `token_name` its name while it exists. `mount` names the
+    mount or gateway that it used. `uid` is that of the calling process on a mount, and otherwise the token's.
+    """
+
+    reason: Literal["deleted", "replaced", "truncated"]
+    time_ns: int
+    token: str = ""
+    token_name: str = ""
+    uid: int | None = None
+    address: str = ""
+    mount: str = ""
+
+
+class ContentsBody(msgspec.Struct, frozen=True, kw_only=True):
+    """The files below a directory. If `partial`, there are more: too many to count, or the client may not list them."""
+
+    files: int
+    bytes: int
+    partial: bool = False
+
+
 class VersionBody(msgspec.Struct, frozen=True, kw_only=True):
     """A version of the entry at `path`.
 
-    `snapshot` names the newest snapshot that has it, taken at `snapshot_ns`. Both are null for the live version.
-    `attr.path` is where the version can be read, usually below a `.snapshots` directory.
+    `snapshot` is what to restore it from: the name of a snapshot, or `@ID` for what was kept when it was deleted or
+    replaced. `snapshot_ns` is the time of that. Both are null for the live version. `attr.path` is where the version
+    can be read. `removal` is null if only snapshots have it, and `contents` for anything but a directory.
     """
 
     path: str
@@ -64,16 +89,20 @@ class VersionBody(msgspec.Struct, frozen=True, kw_only=True):
     snapshot: str | None
     snapshot_ns: int | None
     attr: AttrBody
+    removal: RemovalBody | None = None
+    contents: ContentsBody | None = None
 
 
 class VersionsBody(msgspec.Struct, frozen=True):
     """The versions of one path, newest first, or the deleted entries below a directory, sorted by path.
 
-    A deleted directory stands for everything in it. `more` is set if the list was cut at its limit.
+    A deleted directory stands for everything in it. `more` is set if the list was cut at its limit. To continue a list
+    of deleted entries, repeat the request with `after`.
     """
 
     versions: list[VersionBody]
     more: bool = False
+    after: str | None = None
 
 
 class DifferenceBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -114,6 +143,9 @@ class RestoreBody(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     snapshot: str
+    snapshot_ns: int = 0
+    may_be_older: bool = False
+    """The request named no source, and the path may have had newer content, which was not kept."""
     restored: int = 0
     kept: int = 0
     removed: int = 0
@@ -124,7 +156,7 @@ class RestoreBody(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PurgeBody(msgspec.Struct, frozen=True):
-    """The number of files removed from all snapshots so far. Unless `done`, repeat the request to wait for the rest."""
+    """The number of files removed from history so far. Unless `done`, repeat the request to wait for the rest."""
 
     files: int
     done: bool

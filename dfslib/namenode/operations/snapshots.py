@@ -21,13 +21,14 @@ from dfslib.errors import (
     NotPermitted,
     Stale,
 )
-from dfslib.model import Attr, Rights, is_in_snapshot
+from dfslib.model import Attr, InodeId, Rights, is_in_snapshot
 from dfslib.namenode.history.snapshots import locks, numbers, table
 from dfslib.namenode.history.snapshots.restoring import Position, Restore, Stage
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
+from dfslib.namenode.history.snapshots.version_view import number_of
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.volumes import rights
-from dfslib.tree import volumes
+from dfslib.tree import records, volumes
 from dfslib.tree.create import make_directories
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import TreePath, find, path_of, resolve
@@ -159,14 +160,15 @@ class Progress(msgspec.Struct):
 
 
 class RestorePart(Operation, frozen=True):
-    """Restore the next entries from `inode`, which is in `snapshot`, to `place`, and fill in `progress`.
+    """Restore the next entries from `inode`, in `snapshot` or else a kept version, to `place`; fill in `progress`.
 
-    Missing parents are created. If `place` is the entry's own path, they get their old owners and permissions. A
-    rollback raises VolumeInUse if it would change a mounted volume, and keeps mounts out until its last part.
+    Missing parents are created. If `place` is the entry's own path, they get their old owners and permissions: for a
+    version, those of the removed directories `parents`. A rollback raises VolumeInUse if it would change a mounted
+    volume, and keeps mounts out until its last part.
     """
 
     inode: ByPath
-    snapshot: Snapshot
+    snapshot: Snapshot | None
     place: ByPath
     is_in_place: bool
     mode: RestoreMode
@@ -174,6 +176,7 @@ class RestorePart(Operation, frozen=True):
     who: Principal
     progress: Progress
     stage: Stage
+    parents: Sequence[InodeId] = ()
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         source = self._in_snapshot(txn, self.inode.attr(txn))
@@ -206,9 +209,9 @@ class RestorePart(Operation, frozen=True):
         return Done(None)
 
     def _in_snapshot(self, txn: Txn, attr: Attr) -> Attr:
-        if table.find(txn, self.snapshot.generation) is None:
+        if self.snapshot is not None and table.find(txn, self.snapshot.generation) is None:
             raise Stale("the snapshot was deleted meanwhile")
-        if not is_in_snapshot(attr.ino) or numbers.split(attr.ino).slot != self.snapshot.slot:
+        if not is_in_snapshot(attr.ino) or numbers.split(attr.ino).slot != (self.snapshot.slot if self.snapshot else 0):
             raise NotFound("a symbolic link in the path leads out of the snapshot")
         return attr
 
@@ -216,5 +219,12 @@ class RestorePart(Operation, frozen=True):
         for depth in range(1, len(names)):
             parent, name, live = resolve(txn, TreePath(names[:depth]))
             if live is None:
-                old = find(txn, TreePath(self.inode.target.path.names[: depth - len(names)], must_be_dir=True))
-                restore.create_parent(self._in_snapshot(txn, old), parent, name)
+                restore.create_parent(self._in_snapshot(txn, self._old_parent(txn, len(names) - depth)), parent, name)
+
+    def _old_parent(self, txn: Txn, height: int) -> Attr:
+        """Return the directory that was this many levels above the source."""
+        if self.snapshot is not None:
+            return find(txn, TreePath(self.inode.target.path.names[:-height], must_be_dir=True))
+        if height > len(self.parents):
+            raise Stale("a directory above the path was removed meanwhile: start again")
+        return records.get_directory(txn, number_of(self.parents[-height]))

@@ -178,14 +178,14 @@ class Files:
         locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, context.ports.clock)
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes, settings["DFS_LOCK_MAX"])
-        history = HistoryChangeRoutes(engine, paths, service, context.ports.clock)
+        history = HistoryChangeRoutes(engine, paths, service, room.reap, context.ports.clock)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
             *snapshots.routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo, settings["DFS_LOCK_MAX"]).routes(),
             *ErasureRoutes(engine, paths, service, blocks).routes(),
-            *HistoryReadRoutes(engine, paths).routes(),
+            *HistoryReadRoutes(engine, paths, room.reap).routes(),
             *history.routes(),
             *VolumeRoutes(engine, service, paths, volumes, snapshots, history).routes(),
             *ShareRoutes(engine, paths, clients, context.ports.clock, chance).routes(),

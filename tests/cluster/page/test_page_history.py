@@ -93,7 +93,7 @@ def test_deleted_files_with_any_name_are_restored(visit, admin):
     page.push("#restore-all")
     page.confirm()
     page.shows("#message", "Skipped 1 item")
-    page.shows("#deleted", "No snapshot has anything")
+    page.shows("#deleted", "Nothing that was deleted")
     assert [admin.read(f"{top}/{name}") for name in ("caf%E9", "tree/leaf")] == [b"made again", b"tree/leaf"]
     page.push("#show-snapshots")
     page.act("Browse", MARKUP)
@@ -328,7 +328,7 @@ def test_a_list_that_cannot_be_loaded_is_tried_again(visit, admin):
     page.shows("#deleted [role=alert]", "could not be loaded")
     admin.put("/later/f", "new")
     page.push("#deleted [role=alert] button")
-    page.shows("#deleted", "No snapshot has anything")
+    page.shows("#deleted", "Nothing that was deleted")
 
 
 def test_schedules_are_set_and_removed(visit, admin):
@@ -430,3 +430,40 @@ def test_a_snapshot_and_a_schedule_are_locked(visit, make_cluster):
         page.push("#set-schedule")
         page.confirm()
         assert dfs.snapshot_schedules().schedules[0].lock_s == 14 * 86400
+
+
+def test_kept_versions_are_listed_viewed_and_restored(visit, admin, guarded):
+    admin.ok("PUT", "/schedules/", auto="true")
+    try:
+        tenant = Client(guarded.url, token := guarded.token(f"rights=rw&path=/kept&name={quote(MARKUP)}"))
+        for name, text in (("a.txt", "one"), ("a.txt", "two"), ("tree/leaf", "leaf"), ("tree/other", "other")):
+            tenant.put(f"/kept/{name}", text)
+        tenant.remove("/kept/tree")
+    finally:
+        admin.ok("PUT", "/schedules/", auto="false")
+    page = visit("#deleted/kept", token)
+    page.wait_column("#deleted", "By", [f"{MARKUP} from 127.0.0.1"])
+    assert page.column("#deleted", "Size") == ["9 B in 2 files"]
+    page.act("View", "tree")
+    page.shows("#past", "This is /kept/tree as it was when it was deleted")
+    page.select("leaf")
+    page.type("r")
+    page.confirm()
+    assert admin.names("/kept/tree") == ["leaf"]
+    page.open("#deleted/kept")
+    page.act("Restore", "tree/other")
+    page.confirm()
+    assert admin.read("/kept/tree/other") == b"other"
+
+    page.open("#/kept")
+    page.click("a.txt")
+    page.push("#show-versions")
+    page.shows("#versions", "Replaced ")
+    page.act("View", "in @")
+    page.shows("#versions ~ #details #preview", "one")
+    page.type(Keys.ESCAPE)
+    page.act("Restore", "in @")
+    page.choose("replace")
+    page.confirm()
+    assert admin.read("/kept/a.txt") == b"one"
+    assert not page.has("img")

@@ -23,6 +23,8 @@ from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
 _STEP: Final = 100
 """Rows, and names of one file, per step: a few milliseconds of the event loop."""
+_READERS_MAX: Final = 8
+"""A deleted entry is reported in this many snapshots, because the newest may be of another directory."""
 _DIRECTORIES_MAX: Final = 100_000
 """The most directory paths that are cached."""
 
@@ -170,8 +172,9 @@ class Deletion(NamedTuple):
 class DeletionSearch:
     """Finds the entries that were deleted below the live directory `top`, but not those below a deleted directory.
 
-    `tops` has the inode at the same path in each snapshot that is searched, oldest first. An entry may be found in
-    several snapshots, the newest last.
+    `tops` has the snapshots that are searched, oldest first, each with the inode at the same path. For a snapshot of a
+    subdirectory that is `top`. An entry may be found in several snapshots, the newest last. If its directory still
+    exists, it has that directory's present path.
     """
 
     def __init__(self, top: InodeId, tops: Mapping[Snapshot, InodeId], user: User | None) -> None:
@@ -179,6 +182,7 @@ class DeletionSearch:
         self._tops = tops
         self._user = user
         self._paths: tuple[Snapshot, _Paths] | None = None
+        self._live_paths = _Paths(top, user)
         self._position = rows.index_start(min((one.generation for one in tops), default=keys.MAX_ID))
         self.is_done = False
 
@@ -195,7 +199,7 @@ class DeletionSearch:
                 cursor.skip()
                 continue
             past, parent, name = Past(txn, readers[-1]), keys.parent_of(key), keys.name_of(key)
-            directory = self._paths_in(past.snapshot).of(parent, past)
+            directory = self._path_of(txn, parent, past)
             live = None if directory is None else self._live_directory(txn, directory)
             if directory is None or (live is None and not is_in_tree(txn, parent)):
                 cursor.skip(keys.dentries(parent))
@@ -205,9 +209,16 @@ class DeletionSearch:
                 and _has_lost_name(txn, old := records.named_attr(past, dentry.ino))
                 and not self._was_renamed(txn, old, past.snapshot, snapshots)
             ):
-                found.append(Deletion(directory + name, past.snapshot))
+                found += (Deletion(directory + name, one) for one in readers[-_READERS_MAX:])
         self._position = cursor.position
         return found
+
+    def _path_of(self, txn: ReadTxn, directory: InodeId, past: Past) -> bytes | None:
+        """Return the relative path of a directory of a snapshot: the present one, or else the one that it had."""
+        if (path := self._live_paths.of(directory, txn)) is None:
+            return self._paths_in(past.snapshot).of(directory, past)
+        old = records.find_attr(past, directory)
+        return path if old is not None and may(self._user, old, LIST) else None
 
     def _was_renamed(self, txn: ReadTxn, old: Attr, last: Snapshot, snapshots: Sequence[Snapshot]) -> bool:
         """Return whether the snapshot after `last` has the inode under another name below the top."""

@@ -58,11 +58,23 @@ class Locator:
                 return [*self._names[:depth], SNAPSHOTS, shown.label(snapshot), *self._names[depth:]]
         return None
 
+    def former_path_in(self, snapshot: Snapshot) -> list[bytes] | None:
+        """Like `path_in`, for the path from before its directories were renamed. Return None if none of them was."""
+        past = Past(self._txn, snapshot)
+        for depth in range(len(self._directories) - 1, 0, -1):
+            directory = self._directories[depth]
+            if snapshot.covers(directory.project) and (then := path_of(past, directory.ino)) is not None:
+                names = [*then.split(b"/")[1:], *self._names[depth:]]
+                return None if names == list(self._names) else _path_in(self._txn, names, snapshot)
+        return None
+
     def find(self, label: bytes) -> Snapshot:
         """Return the snapshot that contains the path and is called NAME or NAME@ID. Raises NotFound."""
         for depth in reversed(range(len(self._directories))):
             if (shown := self._shown_at(depth)) is not None and (found := shown.find(label)) is not None:
                 return found
+        if (found := next(filter(self.former_path_in, table.find_labelled(self._txn, label)), None)) is not None:
+            return found
         raise NotFound(f"no snapshot named {label.decode('utf-8', 'replace')!r} contains this path")
 
     def label(self, snapshot: Snapshot) -> bytes:
@@ -79,6 +91,13 @@ class Locator:
             is_virtual = entry is not None and is_in_snapshot(entry.ino)
             self._shown[depth] = Shown(self._txn, directory) if is_virtual else None
         return self._shown[depth]
+
+
+def _path_in(txn: ReadTxn, names: Sequence[bytes], snapshot: Snapshot) -> list[bytes] | None:
+    """Return `Locator.path_in` for a former path, which may lead through a stored entry named `.snapshots`."""
+    with suppress(InvalidArgument):
+        return Locator(txn, names).path_in(snapshot)
+    return None
 
 
 def describe_shadow(txn: ReadTxn, ino: InodeId) -> bytes | None:

@@ -1,9 +1,10 @@
-"""Removes files from every snapshot. The live tree does not change."""
+"""Removes files from every snapshot, and their versions. The live tree does not change."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import groupby, islice
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -15,7 +16,9 @@ from dfslib.namenode.history.snapshots.locating import live_directories
 from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.past import Past
 from dfslib.namenode.history.snapshots.rows import Row, Versions
+from dfslib.namenode.history.snapshots.version_search import routes_to
 from dfslib.tree import keys, records
+from dfslib.tree import versions as kept
 from dfslib.tree.lookup import is_within
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
@@ -54,11 +57,15 @@ class _Entry(NamedTuple):
 
 
 class Search:
-    """Finds the files that are at or below a path, now or in any snapshot. Raises as `live_directories`."""
+    """Finds the files at or below a path, now, in any snapshot or as versions. Raises as `live_directories`."""
 
     def __init__(self, txn: ReadTxn, names: Sequence[bytes]) -> None:
         self._files: list[File] = []
         self._waiting: list[_Directory] = []
+        self._with_versions: list[tuple[InodeId, bytes]] = []
+        """The live and removed directories whose versions after a name are still to be purged."""
+        for route in routes_to(txn, names):
+            self._add_version(route[-1])
         found: dict[_Entry, set[int]] = {}
         for generation, entry in _entries_at(txn, names):
             found.setdefault(entry, set()).add(generation)
@@ -67,12 +74,14 @@ class Search:
 
     @property
     def is_done(self) -> bool:
-        return not self._files and not self._waiting
+        return not self._files and not self._waiting and not self._with_versions
 
     def step(self, txn: ReadTxn) -> list[File]:
         """Return the next files, possibly none. A file with several names is returned for each."""
-        if not self._files:
+        if not self._files and self._waiting:
             self._list_some(txn, self._waiting.pop())
+        elif not self._files:
+            self._list_versions(txn, *self._with_versions.pop())
         files, self._files = self._files[:_STEP], self._files[_STEP:]
         return files
 
@@ -95,10 +104,27 @@ class Search:
                 if value is not None:
                     self._add(_Entry(versions.key, records.decode_dentry(value)), some)
 
+    def _list_versions(self, txn: ReadTxn, directory: InodeId, after: bytes) -> None:
+        for count, (name, same) in enumerate(groupby(kept.scan_directory(txn, directory, after), attrgetter("name"))):
+            if count == _STEP:
+                self._with_versions.append((directory, after))
+                return
+            after = name
+            for version in same:
+                self._add_version(version)
+
+    def _add_version(self, version: kept.Version) -> None:
+        if version.attr.is_dir:
+            self._with_versions.append((version.id, b""))
+        else:
+            self._files.append(File(version.attr.ino, keys.dentry(version.parent, version.name)))
+
     def _add(self, entry: _Entry, generations: Sequence[int]) -> None:
         key, dentry = entry
         if dentry.type is FileType.DIRECTORY:
             self._waiting.append(_Directory(dentry.ino, generations))
+            if _LIVE in generations:
+                self._with_versions.append((dentry.ino, b""))
         else:
             self._files.append(File(dentry.ino, key))
 
@@ -128,7 +154,7 @@ def _walk(txn: ReadTxn, directory: InodeId, names: Sequence[bytes]) -> _Entry | 
 
 
 def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
-    """Remove files from all snapshots, under all their names. Return how many were in any, and those left to do.
+    """Remove files from all history, under all their names. Return how many were in it, and those left to do.
 
     A file's inode and the entry that led to it go last, so that an interrupted purge can find it again. Raises
     NotPermitted if a locked snapshot has one of the files.
@@ -141,7 +167,14 @@ def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
     for index, file in enumerate(files):
         inode = _versions(txn, keys.inode(file.ino))
         saved = [row for row in inode.rows if row.value is not None]
+        for link in list(islice(kept.scan_links(txn, file.ino), left)):
+            kept.drop(txn, link)
+            left -= 1
+        if next(kept.scan_links(txn, file.ino), None) is not None:
+            rest = list(files[index:])
+            break
         if not saved and (inode.live is None or _absence(txn, inode) is None):
+            count += _drop_version(txn, file.ino)
             continue
         if not file.next_name or file.generation not in (0, head.generation):
             is_named = inode.live is not None and records.decode_attr(inode.live).nlink > 0
@@ -158,10 +191,17 @@ def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
         _hide(txn, inode, saved, inode.live is not None)
         for xattr in list(rows.scan_versions(txn, keys.xattrs(file.ino), prefix_end(keys.xattrs(file.ino)))):
             _hide(txn, xattr, xattr.rows, is_live_hidden=False)
+        _drop_version(txn, file.ino)
         count += 1
     if count or rest:
         table.put_head(txn, replace(head, purges=head.purges + 1))
     return count, rest
+
+
+def _drop_version(txn: Txn, ino: InodeId) -> bool:
+    if (version := kept.find(txn, ino)) is not None:
+        kept.drop(txn, version)
+    return version is not None
 
 
 def _hide_entry(txn: Txn, key: bytes, ino: InodeId) -> None:

@@ -52,7 +52,7 @@ class Shown:
             if (
                 dentry is None
                 or dentry.ino != attr.ino
-                or not _is_no_more_open(records.find_attr(past, parent.ino), parent)
+                or not is_no_more_open(records.find_attr(past, parent.ino), parent)
             ):
                 return False
         return True
@@ -98,10 +98,10 @@ def _levels(txn: ReadTxn, directory: Attr) -> list[_Level]:
     return [*levels, _Level(directory, b"")]
 
 
-def _is_no_more_open(old: Attr | None, live: Attr) -> bool:
-    """Return whether everyone who may search a directory now could search it then."""
+def is_no_more_open(old: Attr | None, live: Attr, bits: int = _SEARCH_BY_ALL) -> bool:
+    """Return whether everyone who has one of these mode `bits` on a directory now also had it then."""
     if old is None:
         return False
-    if old.mode & _SEARCH_BY_ALL == _SEARCH_BY_ALL and not old.acl:
+    if old.mode & bits == bits and not old.acl:
         return True
-    return (old.uid, old.gid, old.acl) == (live.uid, live.gid, live.acl) and not live.mode & ~old.mode & _SEARCH_BY_ALL
+    return (old.uid, old.gid, old.acl) == (live.uid, live.gid, live.acl) and not live.mode & ~old.mode & bits

@@ -1,6 +1,6 @@
 """Makes the `.snapshots` directories appear in a transaction, as keys of inodes with numbers of their own (numbers.py).
 
-Lookups, listings, layouts, permission checks and copies therefore work inside snapshots unchanged.
+Lookups, listings, layouts, permission checks and copies therefore work unchanged inside snapshots and versions.
 """
 
 from __future__ import annotations
@@ -12,9 +12,11 @@ from msgspec.structs import replace
 
 from dfslib.model import FILE_SIZE_MAX, SNAPSHOTS, Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.history.snapshots import numbers, table
+from dfslib.namenode.history.snapshots.numbers import owned_by
 from dfslib.namenode.history.snapshots.past import Past, PastFile
 from dfslib.namenode.history.snapshots.shown import Shown
-from dfslib.tree import keys, records
+from dfslib.namenode.history.snapshots.version_view import VersionView, has_versions_below
+from dfslib.tree import keys, records, versions
 from dfslib.tree.records import Dentry
 from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
@@ -64,6 +66,10 @@ class SnapshotView:
             return self._snapshots().references(start)
         return self._read.scan(start, end)
 
+    @property
+    def versions(self) -> VersionView:
+        return self._snapshots().versions
+
     def _snapshots(self) -> _Aliases:
         if self._aliases is None:
             self._aliases = _Aliases(self._read)
@@ -79,40 +85,45 @@ class _Aliases:
         self._attrs: dict[int, Attr | None] = {}
         self._shown: dict[InodeId, Shown] = {}
         self._file: tuple[int, PastFile] | None = None
+        self.versions: Final = VersionView(txn, lambda ino: self.entry(ino) is not None)
 
     def entry(self, ino: InodeId) -> bytes | None:
         """Return the entry `.snapshots` of a live directory.
 
-        A directory that is newer than every snapshot has none, so that programs can create a tree with that name in it.
+        A directory without history has none, so that programs can create a tree with that name in it.
         """
         number = numbers.join(0, 0, ino)
         if ino != numbers.split(ino).ino or (attr := self._attr(number)) is None:
             return None
         head = table.get_head(self._txn)
         is_old = head.generation and attr.btime_ns <= head.taken_ns  # by the clock of the mount that created it
-        if is_old or any(map(self._shown_in(ino).has, table.read_all(self._txn))):
+        if is_old or has_versions_below(self._txn, ino) or any(map(self._shown_in(ino).has, table.read_all(self._txn))):
             return records.encode(Dentry(number, FileType.DIRECTORY))
         return None
 
     def get(self, key: bytes) -> bytes | None:
         kind, number, rest = key[:1], keys.owner(key), key[keys.OWNER_END :]
+        slot, level, ino = numbers.split(number)
+        if level and not slot:
+            return self.versions.get(key)
         if (attr := self._attr(number)) is None:
             return None
-        slot, level, ino = numbers.split(number)
         if kind == keys.INODES:
             return records.encode(attr)
         if (past := self._past(slot)) is None:
-            found = self._shown_in(ino).find(rest) if kind == keys.DENTRIES else None
-            return None if found is None else _top_entry(found, ino)
+            if kind != keys.DENTRIES:
+                return None
+            found = self._shown_in(ino).find(rest)
+            return self.versions.entry(ino, rest) if found is None else _top_entry(found, ino)
         if kind in (keys.CHUNKS, keys.PAGE_LISTS) and past.is_unchanged(ino):
-            return self._txn.get(_owned_by(ino, key))
+            return self._txn.get(owned_by(ino, key))
         if kind == keys.CHUNKS:
             page = self._content(past, attr).page(keys.page_start(key))
             return records.encode(page) if page else None
         if kind == keys.PAGE_LISTS:
             offsets = self._content(past, attr).offsets(keys.chunk_named(key)[1])[1:]
             return records.encode(offsets) if offsets else None
-        value = past.get(_owned_by(ino, key))
+        value = past.get(owned_by(ino, key))
         return _child_entry(slot, level, value) if value is not None and kind == keys.DENTRIES else value
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -120,9 +131,14 @@ class _Aliases:
         kind, number = start[:1], keys.owner(start)
         slot, level, ino = numbers.split(number)
         past, whole = self._past(slot), prefix_end(start[: keys.OWNER_END])
-        if kind == keys.NAMES:
-            found = past.scan(_owned_by(ino, start), prefix_end(keys.names(ino))) if past else ()
-            yield from ((_owned_by(number, key), value) for key, value in found)
+        if level and not slot:
+            yield from self.versions.scan(start, end)
+        elif kind == keys.NAMES and not slot:  # the name of a removed directory
+            if (removed := versions.find(self._txn, ino)) is not None:
+                yield keys.name(InodeId(number), removed.parent, removed.name), b""
+        elif kind == keys.NAMES:
+            found = past.scan(owned_by(ino, start), prefix_end(keys.names(ino))) if past else ()
+            yield from ((owned_by(number, key), value) for key, value in found)
         elif (attr := self._attr(number)) is None:
             return
         elif past is None:
@@ -130,10 +146,8 @@ class _Aliases:
             entries = ((keys.dentry(attr.ino, label), _top_entry(one, ino)) for label, one in labelled.items())
             yield from sorted(entry for entry in entries if start <= entry[0] < end)
         elif kind == keys.CHUNKS and past.is_unchanged(ino):
-            live_end = _owned_by(ino, end) if end < whole else prefix_end(keys.chunks(ino))
-            yield from (
-                (_owned_by(number, key), value) for key, value in self._txn.scan(_owned_by(ino, start), live_end)
-            )
+            live_end = owned_by(ino, end) if end < whole else prefix_end(keys.chunks(ino))
+            yield from ((owned_by(number, key), value) for key, value in self._txn.scan(owned_by(ino, start), live_end))
         elif kind == keys.CHUNKS:
             first = keys.page_start(start) if len(start) > keys.OWNER_END else 0
             for at, page in self._content(past, attr).scan(
@@ -141,13 +155,16 @@ class _Aliases:
             ):
                 yield keys.page(attr.ino, at), records.encode(page)
         else:
-            for key, value in past.scan(_owned_by(ino, start), prefix_end(_owned_by(ino, start[: keys.OWNER_END]))):
-                yield _owned_by(number, key), _child_entry(slot, level, value) if kind == keys.DENTRIES else value
+            for key, value in past.scan(owned_by(ino, start), prefix_end(owned_by(ino, start[: keys.OWNER_END]))):
+                yield owned_by(number, key), _child_entry(slot, level, value) if kind == keys.DENTRIES else value
 
     def references(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Scan the `r` keys of one block and file. The result may include pages that do not use the block."""
         block, (number, _) = keys.last_number(start[: keys.OWNER_END]), keys.reference_target(start)
-        if (attr := self._attr(number)) is not None and (past := self._past(numbers.split(number).slot)) is not None:
+        slot, level, _ = numbers.split(number)
+        if level and not slot:
+            yield from self.versions.references(block, number)
+        elif (attr := self._attr(number)) is not None and (past := self._past(slot)) is not None:
             for at in self._content(past, attr).pages_using(block):
                 yield keys.reference(block, number, at), b""
 
@@ -199,11 +216,6 @@ class _Aliases:
             live, ino=number, parent=ino, mode=readable | readable >> 2, nlink=1, mtime_ns=time_ns, ctime_ns=time_ns,
             default_acl=b"",
         )  # fmt: skip
-
-
-def _owned_by(ino: int, key: bytes) -> bytes:
-    """Return the same key of another inode."""
-    return key[:1] + ino.to_bytes(8, "big") + key[keys.OWNER_END :]
 
 
 def _top_entry(snapshot: table.Snapshot, directory: InodeId) -> bytes:

@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotFound, NotPermitted, QuotaExceeded, Stale
+from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotPermitted, QuotaExceeded, Stale
 from dfslib.model import InodeId
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
-from dfslib.namenode.api.http.history.versions import Version, Versions, by_names
+from dfslib.namenode.api.http.history.versions import Reap, Version, Versions, by_names
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
 from dfslib.namenode.history.snapshots import purging, table
 from dfslib.namenode.history.snapshots.locks import LockedFiles
@@ -53,6 +53,11 @@ class _Token(msgspec.Struct, frozen=True, array_like=True):
     generation: int
     position: Position | None
     stage: Stage
+    label: bytes = b""
+    """The kept version that is restored, if `generation` is 0."""
+
+    def at(self, position: Position | None, stage: Stage) -> _Token:
+        return msgspec.structs.replace(self, position=position, stage=stage)
 
 
 class _Purge(msgspec.Struct):
@@ -78,7 +83,8 @@ class _Purge(msgspec.Struct):
 
 
 class HistoryChangeRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, clock: Clock) -> None:
+    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, reap: Reap, clock: Clock) -> None:
+        self._reap = reap
         self._engine = engine
         self._paths = paths
         self._service = service
@@ -100,9 +106,12 @@ class HistoryChangeRoutes:
             if op == "rollback":
                 return answer_json(await self.roll_back(path, params, context))
             token, to = _parse_token(params), path.target if params.raw("to") is None else to_of(params)
-            source = await self._choose(Versions(self._engine, path), params, token)
+            source = await self._choose(versions := Versions(self._engine, path), params, token)
             mode = RestoreMode.OVERWRITE if params.flag("force") else RestoreMode.KEEP
-            return answer_json(await self._restore(context, path, to.path.names, source, mode, token))
+            body = await self._restore(context, path, to.path.names, source, mode, token)
+            is_chosen = token is None and not params.values.keys() & {"snapshot", "at"}
+            may_be_older = is_chosen and versions.live is None and not source.is_as_deleted
+            return answer_json(msgspec.structs.replace(body, may_be_older=may_be_older))
 
     async def roll_back(self, path: ClientPath, params: Params, context: Context) -> RestoreBody:
         """Run the next steps of the rollback that the parameters `snapshot` and `after` describe."""
@@ -130,17 +139,16 @@ class HistoryChangeRoutes:
         label, at_ns = params.raw("snapshot"), params.time_ns("at")
         if label is not None and at_ns is not None:
             raise InvalidArgument("give either 'snapshot' or 'at', not both")
+        if token is not None and token.label:
+            return versions.named(token.label)
         if token is not None:
             if (snapshot := self._engine.read(partial(table.find, generation=token.generation))) is None:
                 raise Stale("the snapshot was deleted while it was being restored")
             return versions.get(snapshot)
+        await versions.settle(self._reap)
         if label is not None:
-            return versions.get(versions.snapshot(label))
-        if at_ns is not None:
-            return versions.get(await versions.snapshot_at(at_ns))
-        if not (found := await versions.all()):
-            raise NotFound("no snapshot has this path")
-        return found[-1]
+            return versions.named(label)
+        return await (versions.newest() if at_ns is None else versions.at(at_ns))
 
     async def _save(self, context: Context, versions: Versions, source: Version) -> str | None:
         """Take the snapshot that precedes a rollback, and return its name. A directory that is gone needs none."""
@@ -165,32 +173,40 @@ class HistoryChangeRoutes:
         until_s = self._clock.monotonic_s() + _REQUEST_S
         restored = kept = removed = 0
         missing: list[str] = []
-        token = token or _Token(source.snapshot.generation, None, Stage.NORMAL)
+        if token is None and source.snapshot is not None:
+            token = _Token(source.snapshot.generation, None, Stage.NORMAL)
+        token = token or _Token(0, None, Stage.NORMAL, source.label)
+        parents = tuple(one.id for one in source.route[:-1])
         while token is not None:
-            (_, position, stage), done = msgspec.structs.astuple(token), Progress()
+            position, stage, done = token.position, token.stage, Progress()
             part = RestorePart(
-                source.place, source.snapshot, by_names(to), is_in_place, mode, position, path.who, done, stage
+                source.place, source.snapshot, by_names(to), is_in_place, mode, position, path.who, done, stage, parents
             )
             try:
                 await self._service.run(part, context)
             except QuotaExceeded:
                 if stage is not Stage.NORMAL or mode is RestoreMode.KEEP:
                     raise
-                is_mirror = mode is RestoreMode.MIRROR
-                token = _Token(token.generation, *((None, Stage.FREEING) if is_mirror else (position, Stage.TIGHT)))
+                token = token.at(None, Stage.FREEING) if mode is RestoreMode.MIRROR else token.at(position, Stage.TIGHT)
                 continue
             restored, kept, removed = restored + done.restored, kept + done.kept, removed + done.removed
             missing += [exact_text(one)[0] for one in done.missing]
             if done.position is not None:
-                token = _Token(token.generation, done.position, stage)
+                token = token.at(done.position, stage)
             else:
-                token = _Token(token.generation, None, Stage.TIGHT) if stage is Stage.FREEING else None
+                token = token.at(None, Stage.TIGHT) if stage is Stage.FREEING else None
             if token is None or self._clock.monotonic_s() >= until_s or len(missing) >= _MISSING_MAX:
                 break
             await self._paths.recall([part.place.target.path], is_deep=True)
         after = None if token is None else urlsafe_b64encode(msgspec.msgpack.encode(token)).decode()
         return RestoreBody(
-            snapshot=source.label.decode(), restored=restored, kept=kept, removed=removed, missing=missing, after=after
+            snapshot=source.label.decode(),
+            snapshot_ns=source.time_ns,
+            restored=restored,
+            kept=kept,
+            removed=removed,
+            missing=missing,
+            after=after,
         )
 
     async def purge(self, request: web.Request) -> web.Response:
@@ -200,6 +216,7 @@ class HistoryChangeRoutes:
         with naming(path.target.text):
             ended_s, purge = self._purges.pop(raw, (now_s, None))
             if purge is None or now_s - ended_s > _RESUME_S:
+                await Versions(self._engine, path).settle(self._reap)
                 purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
             while not purge.search.is_done and self._clock.monotonic_s() < now_s + _REQUEST_S:
                 if files := self._engine.read(purge.step):

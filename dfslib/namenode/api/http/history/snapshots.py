@@ -138,7 +138,7 @@ class SnapshotRoutes:
         params = Params(query, allowed("GET", routes.SNAPSHOTS))
         with naming(path.target.text):
             versions = Versions(self._engine, path)
-            containing = {one.snapshot.generation for one in await versions.all()}
+            containing = {one.snapshot.generation for one in await versions.all() if one.snapshot}
             top = self._engine.read(partial(canonical, versions.live, path.target.raw))
             sizes = await self._sizes() if params.flag("sizes") and not path.who.is_bound else {}
             found: list[SnapshotBody] = []

@@ -1,10 +1,10 @@
-"""Looks up a client's path in snapshots, with that client's permissions."""
+"""Looks up a client's path in snapshots and among the kept versions, with that client's permissions."""
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -14,31 +14,63 @@ from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.namenode.history.snapshots import numbers, table
 from dfslib.namenode.history.snapshots.locating import Locator, live_directories
 from dfslib.namenode.history.snapshots.table import Snapshot
+from dfslib.namenode.history.snapshots.version_search import ROUTES_MAX, Route, is_settled_around, routes_to
+from dfslib.namenode.history.snapshots.version_view import id_in, label_of, number_of
+from dfslib.namenode.history.snapshots.view import SnapshotView, is_evicted
 from dfslib.namenode.operations.by_path.paths import ClientPath
 from dfslib.namenode.operations.queries import FindUsable
+from dfslib.tree import versions as kept
 from dfslib.tree.lookup import TreePath
 from dfslib.tree.operations.places import ByPath, unfollowed
 from dfslib.tree.operations.targets import RequestPath
-from dfslib.tree.transactions.engine import MetadataReader
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
 
 _ABSENT: Final = (NotFound, NotADirectory, TooManySymlinks)
+_STEP: Final = 100
+"""Versions that are looked up before other requests get a turn."""
+
+Reap = Callable[[], Awaitable[None]]
+"""Takes apart some of the trees that were removed recursively."""
 
 
 class Version(NamedTuple):
-    """An entry in a snapshot, and the path below `.snapshots` at which the client can read it.
+    """An old entry, and the path below `.snapshots` at which the client can read it.
 
-    `label` is the snapshot's NAME, or NAME@ID if the name means another snapshot for this entry.
+    It is in a `snapshot`, or else is the last record of `route`. `label` is the snapshot's NAME, or NAME@ID if the name
+    means another snapshot for this entry, or @ID for a kept version. `time_ns` is when it was last seen.
     """
 
-    snapshot: Snapshot
+    snapshot: Snapshot | None
     label: bytes
     place: ByPath
     attr: Attr
+    time_ns: int
+    route: Route = ()
 
     @property
     def ino(self) -> InodeId:
         """The number that the inode had in the live tree."""
-        return numbers.split(self.attr.ino).ino
+        return self.route[-1].attr.ino if self.route else numbers.split(self.attr.ino).ino
+
+    @property
+    def is_as_deleted(self) -> bool:
+        """Whether this is what the path had when it was deleted."""
+        return bool(self.route) and self.route[-1].reason is kept.Reason.DELETED
+
+
+def newest_first(found: Iterable[Version]) -> list[Version]:
+    """Sort entries of snapshots, given oldest first, and kept versions.
+
+    Whatever the clock did, snapshots keep their order, and a file was in them before it was removed.
+    """
+    found = list(found)
+    removed_ns = {one.ino: one.time_ns for one in found if one.route}
+    timed, latest_ns = [(one.time_ns, one) for one in found if one.route], float("inf")
+    for one in reversed(found):
+        if not one.route:
+            latest_ns = min(latest_ns, one.time_ns, removed_ns.get(one.ino, one.time_ns))
+            timed.append((int(latest_ns), one))
+    return [one for _, one in sorted(timed, key=lambda pair: -pair[0])]
 
 
 def by_names(names: Sequence[bytes]) -> ByPath:
@@ -54,9 +86,16 @@ class Versions:
         self._path = path
         self.names: Final = path.target.path.names
         self.live: Attr | None = None
+        self._is_reachable: dict[tuple[kept.Ancestor, ...], bool] = {}
         with suppress(*_ABSENT):
             self.live = path.look(FindUsable(by_names(self.names)))
         engine.read(partial(live_directories, names=self.names))  # refuses paths that have no versions
+
+    async def settle(self, reap: Reap) -> None:
+        """Wait until the recursive deletes around the path have become versions, so that none is seen in part."""
+        while not self._engine.read(partial(is_settled_around, names=self.names)):
+            await reap()
+            await asyncio.sleep(0)
 
     def snapshot(self, label: bytes) -> Snapshot:
         """Return the snapshot with this name that contains the path. Raises NotFound."""
@@ -66,7 +105,7 @@ class Versions:
         """Return the newest snapshot that was taken of this place by that time. Raises NotFound."""
         oldest = None
         for snapshot in reversed(self._engine.read(table.read_all)):
-            if self._path_in(snapshot) is not None:
+            if self._path_in(snapshot) or self._former_path_in(snapshot):
                 if snapshot.created_ns <= time_ns:
                     return snapshot
                 oldest = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(snapshot.created_ns // 10**9))
@@ -76,9 +115,21 @@ class Versions:
     def _path_in(self, snapshot: Snapshot, below: Sequence[bytes] = ()) -> list[bytes] | None:
         return self._engine.read(lambda txn: Locator(txn, [*self.names, *below]).path_in(snapshot))
 
+    def _former_path_in(self, snapshot: Snapshot, below: Sequence[bytes] = ()) -> list[bytes] | None:
+        return self._engine.read(lambda txn: Locator(txn, [*self.names, *below]).former_path_in(snapshot))
+
     def find(self, snapshot: Snapshot, below: Sequence[bytes] = ()) -> Version | None:
-        """Return the entry in a snapshot, or the one `below` it, or None if there is none. Raises AccessDenied."""
-        if (names := self._path_in(snapshot, below)) is None:
+        """Return the entry in a snapshot, or the one `below` it, or None if there is none. Raises AccessDenied.
+
+        If the snapshot lacks the path, the entry is looked up under the names that its directories had then.
+        """
+        found = self._find_at(self._path_in(snapshot, below), snapshot, below)
+        with suppress(AccessDenied):
+            found = found or self._find_at(self._former_path_in(snapshot, below), snapshot, below)
+        return found
+
+    def _find_at(self, names: list[bytes] | None, snapshot: Snapshot, below: Sequence[bytes]) -> Version | None:
+        if names is None:
             return None
         try:
             attr = self._path.look(FindUsable(by_names(names)))
@@ -88,7 +139,7 @@ class Versions:
         if not is_inside:
             return None
         label = self._engine.read(lambda txn: Locator(txn, [*self.names, *below]).label(snapshot))
-        return Version(snapshot, label, by_names(names), attr)
+        return Version(snapshot, label, by_names(names), attr, snapshot.created_ns)
 
     def get(self, snapshot: Snapshot) -> Version:
         """Return the entry in a snapshot. Raises NotFound, AccessDenied."""
@@ -111,3 +162,83 @@ class Versions:
                 found.append(version)
             await asyncio.sleep(0)
         return found
+
+    def has_data(self, version: Version) -> bool:
+        """Return False for a file in a snapshot whose data was deleted to free space."""
+        return not self._engine.read(partial(is_evicted, number=version.attr.ino))
+
+    async def timeline(self) -> list[Version]:
+        """Return all that the client may see of the path in snapshots and among the kept versions, newest first."""
+        found = [one for one in await self.all() if self.has_data(one)]
+        routes = self._engine.read(partial(routes_to, names=self.names))
+        for start in range(0, len(routes), _STEP):
+            found += filter(None, self.show(routes[start : start + _STEP]))
+            await asyncio.sleep(0)
+        return newest_first(found)[:ROUTES_MAX]
+
+    def show(self, routes: Sequence[Route]) -> list[Version | None]:
+        """Return an entry for each kept version, or None if it is gone or the client may not reach it."""
+        found = self._engine.read(partial(_show, routes))
+        return [one if one is not None and self._may_reach(one) else None for one in found]
+
+    def _may_reach(self, version: Version) -> bool:
+        if not self._path.who.is_bound:
+            return True
+        if (ancestors := version.route[-1].ancestors) not in self._is_reachable:
+            try:
+                self._path.look(FindUsable(version.place))
+            except AccessDenied:
+                self._is_reachable[ancestors] = False
+            except _ABSENT:
+                return False
+            else:
+                self._is_reachable[ancestors] = True
+        return self._is_reachable[ancestors]
+
+    def named(self, label: bytes) -> Version:
+        """Return the entry in the snapshot NAME or NAME@ID, or in the kept version @ID. Raises NotFound."""
+        if (version_id := id_in(label)) is None:
+            return self.get(self.snapshot(label))
+        for route in self._engine.read(partial(routes_to, names=self.names)):
+            depth = next((index + 1 for index, one in enumerate(route) if one.id == version_id), 0)
+            if depth and (top := self.show([route[:depth]])[0]) is not None:
+                place = by_names([*top.place.target.path.names, *(one.name for one in route[depth:])])
+                with suppress(*_ABSENT):
+                    attr = self._path.look(FindUsable(place))
+                    if numbers.split(attr.ino).ino == route[-1].id:
+                        return top._replace(place=place, attr=attr, route=route)
+        raise NotFound(f"this path has no version {label.decode()}: `dfs history` lists those that are kept")
+
+    async def newest(self) -> Version:
+        """Return the newest old entry at the path. Raises NotFound."""
+        if not (found := await self.timeline()):
+            raise NotFound("no version or snapshot has this path")
+        return found[0]
+
+    async def at(self, time_ns: int) -> Version:
+        """Return the kept file that the path had at a time, or else its entry in the last snapshot before that time.
+
+        Failing both, return a directory that existed then, as it was when it was removed. Raises NotFound.
+        """
+        later = [one for one in await self.timeline() if one.route and one.time_ns > time_ns]
+        then = later[-1] if later and later[-1].attr.btime_ns <= time_ns else None
+        if then is not None and not then.attr.is_dir and then.attr.mtime_ns <= time_ns:
+            return then
+        try:
+            return self.get(await self.snapshot_at(time_ns))
+        except NotFound:
+            if then is None or not then.attr.is_dir:
+                raise
+            return then
+
+
+def _show(routes: Sequence[Route], txn: ReadTxn) -> list[Version | None]:
+    assert isinstance(txn, SnapshotView)
+    found: list[Version | None] = []
+    for route in routes:
+        record = route[-1]
+        names, attr = txn.versions.path_of(record), txn.versions.attr(number_of(record.id))
+        found.append(
+            Version(None, label_of(record), by_names(names), attr, record.time_ns, route) if names and attr else None
+        )
+    return found

@@ -1,10 +1,10 @@
-// The view of what was deleted below a directory and is still in a snapshot.
+// The view of what was deleted below a directory and can still be restored.
 
 import { showDetails } from "./details.js";
 import { $, button, element } from "./elements.js";
-import { SEARCH_TIMEOUT_MS, versionOf } from "./history.js";
+import { SEARCH_TIMEOUT_MS, authorOf, endOf, sizeOf, versionOf } from "./history.js";
 import { icon, kindOf } from "./icons.js";
-import { counted, shown, size, urlOf, when } from "./names.js";
+import { counted, shown, urlOf } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
 import { ask } from "./requests.js";
 import { restore } from "./restores.js";
@@ -18,7 +18,7 @@ export function showDeleted(path, signal) {
 
   async function load(loading) {
     const { versions, more } = await ask("GET", urlOf("history", path, "op=deleted"), { signal: loading, timeoutMs: SEARCH_TIMEOUT_MS });
-    const items = versions.map(versionOf).sort((a, b) => b.snapshotTime - a.snapshotTime);
+    const items = versions.map(versionOf).sort((a, b) => b.endTime - a.endTime);
     return { items, note: more ? "There are more: open a subfolder to see them." : "" };
   }
 
@@ -29,8 +29,9 @@ export function showDeleted(path, signal) {
 
   const cells = (version) => [
     element("span", { className: "name" }, icon(kindOf(version)), element("bdi", {}, text(version))),
-    version.type === "file" ? size(version.size) : "",
-    when(version.snapshotTime),
+    sizeOf(version),
+    endOf(version),
+    element("bdi", {}, authorOf(version)),
     rowActions(
       rowButton("View", text(version), () => view(version)),
       rowButton("Download", text(version), () => downloadVersion(version)),
@@ -45,8 +46,8 @@ export function showDeleted(path, signal) {
     restoreAll.textContent = `Restore all ${counted(records.matches.length, "item")}`;
   }
 
-  const empty = "No snapshot has anything that was deleted from this folder or its subfolders.";
-  const records = new Records({ heads: ["Name", "Size", "Last seen", ""], noun: "deleted item", empty, load, cells, text, onDraw, signal });
+  const empty = "Nothing that was deleted from this folder or its subfolders can be restored.";
+  const records = new Records({ heads: ["Name", "Size", "When", "By", ""], noun: "deleted item", empty, load, cells, text, onDraw, signal });
   $("deleted").replaceChildren(element("section", { className: "card" },
     element("header", {}, element("h2", {}, "Deleted files"), restoreAll), records.node));
 }

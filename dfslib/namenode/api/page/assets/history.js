@@ -1,10 +1,11 @@
 // Finds snapshots and the paths below `.snapshots`.
 //
 // A source is `{base, label}`: the snapshot that the directory `base` shows as `.snapshots/label`. Snapshots of
-// different directories can share a name, so requests that change something always use NAME@ID.
+// different directories can share a name, so requests that change something always use NAME@ID. The label @ID stands
+// for a version that was kept when something was deleted or replaced.
 
 import { lookUp } from "./folder.js";
-import { encode, pathOf, shown, urlOf } from "./names.js";
+import { counted, encode, pathOf, shown, size, urlOf, when } from "./names.js";
 import { ask } from "./requests.js";
 
 export const SNAPSHOTS = ".snapshots";
@@ -18,6 +19,9 @@ const isInSnapshot = (entry) => FIRST_INODE <= inodeOf(entry) && inodeOf(entry) 
 
 /** Returns the encoded NAME@ID of a snapshot. */
 export const exactLabel = ({ name, id }) => encode(`${name}@${id}`);
+
+/** Returns whether a source is a kept version. No snapshot's name begins with "@". */
+export const isKept = ({ label }) => shown(label).startsWith("@");
 
 /** Returns the snapshots that contain a directory and those of its subdirectories, oldest first. */
 export const snapshotsOf = async (path, query, signal) => (await ask("GET", urlOf("snapshots", path, query), { signal })).snapshots;
@@ -60,6 +64,27 @@ export function versionOf(body) {
   return {
     id: place.at(-1), label: shown(path.at(-1) ?? ""), type, size, mtime: mtimeNs / 1e9, path, place,
     source: label && { base: place.slice(0, depth), label },
-    snapshotTime: body.snapshot_ns / 1e9,
+    removal: body.removal, contents: body.contents,
+    endTime: (body.removal?.time_ns ?? body.snapshot_ns) / 1e9,
   };
+}
+
+/** Returns the size of a version: that of a file, or of the files in a folder. */
+export function sizeOf({ type, size: bytes, contents }) {
+  if (!contents) return type === "file" ? size(bytes) : type;
+  return `${contents.partial ? "At least " : ""}${size(contents.bytes)} in ${counted(contents.files, "file")}`;
+}
+
+const REASONS = { deleted: "Deleted", replaced: "Replaced", truncated: "Overwritten" };
+
+/** Returns when and how a version stopped being current, or when a snapshot last saw it. */
+export const endOf = ({ source, removal, endTime }) => (source ? `${REASONS[removal?.reason] ?? "Last seen"} ${when(endTime)}` : "");
+
+/** Returns who deleted or replaced a version, and from where. */
+export function authorOf({ removal }) {
+  if (!removal) return "";
+  const { uid, mount, address } = removal;
+  const token = removal.token_name || removal.token;
+  const who = uid === null ? token || "Anonymous" : `uid ${uid}${token && ` (${token})`}`;
+  return [who, mount && `on ${mount}`, address && `from ${address}`].filter(Boolean).join(" ");
 }

@@ -1,7 +1,7 @@
 // What the views of a directory have in common: its path, the links between them, and the notice inside a snapshot.
 
 import { $, button, element } from "./elements.js";
-import { identify } from "./history.js";
+import { identify, isKept } from "./history.js";
 import { shown, shownPath, viewOf, when } from "./names.js";
 import { restore } from "./restores.js";
 import { mayReach, mayWriteTo } from "./session.js";
@@ -36,7 +36,8 @@ export function showPast(past, signal) {
   $("past").hidden = !past;
   if (!past) return $("past").replaceChildren();
   const { livePath, source } = past;
-  const what = element("span", {}, source ? `This is ${shownPath(livePath)} in the snapshot “${shown(source.label)}”.` : `These are the snapshots of ${shownPath(livePath)}.`);
+  const origin = source && (isKept(source) ? "as it was when it was deleted" : `in the snapshot “${shown(source.label)}”`);
+  const what = element("span", {}, source ? `This is ${shownPath(livePath)} ${origin}.` : `These are the snapshots of ${shownPath(livePath)}.`);
   const restoreFolder = () => restore([{ path: livePath, type: "directory", source }], { signal });
   $("past").replaceChildren(
     element("p", { id: "past-text" }, element("strong", {}, "Read-only. "), what),
@@ -44,7 +45,7 @@ export function showPast(past, signal) {
       source && mayWriteTo(livePath) && button({ id: "restore-folder", onclick: restoreFolder }, "Restore this folder"),
       element("a", { id: "leave-snapshot", className: "button", href: viewOf(livePath) }, "Show current files")),
   );
-  if (!source) return;
+  if (!source || isKept(source)) return;
   identify(source, signal).then(({ name, created_ns: createdNs }) => {
     what.textContent = `This is ${shownPath(livePath)} as of ${when(createdNs / 1e9)}, in the snapshot “${name}”.`;
   }, () => {}); // the listing fails for the same reason, and shows it

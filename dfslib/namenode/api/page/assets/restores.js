@@ -1,9 +1,9 @@
-// Restoring from snapshots, and rolling back. Both take as many requests as the tree needs, and continue after a failure.
+// Restoring from versions and snapshots, and rolling back. Both take as many requests as the tree needs, and continue after a failure.
 
 import { question, say } from "./dialogs.js";
 import { element } from "./elements.js";
 import { lookUp, reportChange } from "./folder.js";
-import { exactLabel, identify } from "./history.js";
+import { exactLabel, identify, isKept } from "./history.js";
 import { onRestart } from "./login-state.js";
 import { counted, numbered, shown, shownPath, urlOf, when } from "./names.js";
 import { ask } from "./requests.js";
@@ -12,7 +12,7 @@ import { mayWriteTo } from "./session.js";
 const MODES = {
   keep: ["Skip it", "Only what is missing is restored."],
   both: ["Keep both", "The restored item gets a numbered name."],
-  replace: ["Replace it", "The current content is lost, unless a snapshot has it."],
+  replace: ["Replace it", "The current content becomes an older version, unless undo is turned off."],
 };
 
 let running = 0;
@@ -85,7 +85,7 @@ export function restore(items, { signal, areMissing = false }) {
   const mayCopy = items.every(({ path }) => path.length && mayWriteTo(path.slice(0, -1)));
   const modes = [(!isOne || first.type === "directory") && "keep", mayCopy && "both", "replace"].filter(Boolean);
   const choices = element("div", {}, !areMissing && modeChoices(modes));
-  const snapshots = new Map();
+  const labels = new Map();
   const totals = noTotals();
   let next = 0;
   let current = null;
@@ -93,9 +93,9 @@ export function restore(items, { signal, areMissing = false }) {
 
   async function begin({ path, source }, mode) {
     const key = [...source.base, source.label].join("/");
-    if (!snapshots.has(key)) snapshots.set(key, await identify(source));
+    if (!labels.has(key)) labels.set(key, isKept(source) ? source.label : exactLabel(await identify(source)));
     const target = lastTarget = mode === "both" ? await freePath(path) : path;
-    const query = `op=restore&snapshot=${exactLabel(snapshots.get(key))}&force=${mode === "replace"}&to=/${target.join("/")}`;
+    const query = `op=restore&snapshot=${labels.get(key)}&force=${mode === "replace"}&to=/${target.join("/")}`;
     return { mode, steps: new Steps(path, query, target, totals) };
   }
 
@@ -136,7 +136,8 @@ export function restore(items, { signal, areMissing = false }) {
     say(summary() + missingNote(totals));
   }
 
-  const from = isOne ? `from the snapshot “${shown(first.source.label)}” to ${shownPath(first.path)}` : "to where it was";
+  const origin = isKept(first.source) ? "" : `from the snapshot “${shown(first.source.label)}” `;
+  const from = isOne ? `${origin}to ${shownPath(first.path)}` : "to where it was";
   return question({ title: `Restore ${what}?`, verb: "Restore", signal, act },
     element("p", {}, `${isOne ? "It" : "Each"} is restored ${from}.`), choices);
 }

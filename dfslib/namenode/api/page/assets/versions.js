@@ -3,8 +3,8 @@
 import { openDialog } from "./dialogs.js";
 import { download } from "./downloads.js";
 import { button, element } from "./elements.js";
-import { versionOf } from "./history.js";
-import { shown, size, urlOf, viewOf, when } from "./names.js";
+import { authorOf, endOf, isKept, sizeOf, versionOf } from "./history.js";
+import { shown, urlOf, viewOf, when } from "./names.js";
 import { Records, rowActions, rowButton } from "./records.js";
 import { ask } from "./requests.js";
 import { restore } from "./restores.js";
@@ -29,17 +29,18 @@ export function showVersions(path, inspect, signal) {
   async function load(loading) {
     const items = (await ask("GET", urlOf("history", path), { signal: loading })).versions.map(versionOf);
     exists = !items[0].source;
-    return { items, note: items.some(({ source }) => source) ? "" : "No snapshot has an older one." };
+    return { items, note: items.some(({ source }) => source) ? "" : "No older one is kept." };
   }
 
   function cells(version) {
-    const { source, type, mtime } = version;
+    const { source, mtime } = version;
     const about = source ? `version of ${when(mtime)} in ${shown(source.label)}` : "current version";
     const restoreIt = async () => { if (await restore([version], { signal: closed, areMissing: !exists })) dialog.close("restored"); };
     return [
       when(mtime),
-      type === "file" ? size(version.size) : type.replace("directory", "folder"),
-      source ? element("span", { className: "name" }, shown(source.label)) : badge("Current", "good"),
+      sizeOf(version),
+      source ? element("span", { className: "name" }, isKept(source) ? "" : shown(source.label)) : badge("Current", "good"),
+      element("span", {}, endOf(version), version.removal && element("br"), element("bdi", { className: "faint" }, authorOf(version))),
       rowActions(
         rowButton("View", about, () => view(version)),
         rowButton("Download", about, () => downloadVersion(version)),
@@ -48,7 +49,7 @@ export function showVersions(path, inspect, signal) {
     ];
   }
 
-  const text = ({ mtime, source }) => `${when(mtime)} ${shown(source?.label ?? "current")}`;
-  dialog.lastChild.before(new Records({ heads: ["Modified", "Size", "Snapshot", ""], noun: "version", load, cells, text, signal: closed }).node);
+  const text = (version) => `${when(version.mtime)} ${shown(version.source?.label ?? "current")} ${authorOf(version)}`;
+  dialog.lastChild.before(new Records({ heads: ["Modified", "Size", "Snapshot", "Until", ""], noun: "version", load, cells, text, signal: closed }).node);
   return new Promise((resolve) => closed.addEventListener("abort", () => resolve(dialog.returnValue === "restored")));
 }

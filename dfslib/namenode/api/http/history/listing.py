@@ -1,0 +1,213 @@
+"""Builds the one list of versions and snapshots that all clients show: of a path, or of what was deleted below it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, Literal, NamedTuple
+
+from dfslib.errors import NotADirectory, NotFound
+from dfslib.model import ROOT, Attr, InodeId
+from dfslib.namenode.api.http.history.versions import Version, Versions, newest_first
+from dfslib.namenode.history.snapshots import table
+from dfslib.namenode.history.snapshots.differences import DeletionSearch
+from dfslib.namenode.history.snapshots.table import Snapshot
+from dfslib.namenode.history.snapshots.tree_size import TreeSize
+from dfslib.namenode.history.snapshots.version_search import ROUTES_MAX, VersionSearch, routes_to
+from dfslib.namenode.operations.by_path.paths import ClientPath
+from dfslib.security.modes import LIST, require
+from dfslib.tree import versions as kept
+from dfslib.tree.lookup import is_below
+from dfslib.tree.tokens import find_token
+from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
+from dfslib.wire.attributes import attr_body, exact_text
+from dfslib.wire.snapshots import ContentsBody, RemovalBody, VersionBody, VersionsBody
+
+_COUNTED_MAX: Final = 20_000
+"""Entries that are counted for the sizes of all directories in one answer: a few tenths of a second."""
+_STEP: Final = 200
+_REASONS: Final[dict[kept.Reason, Literal["deleted", "replaced", "truncated"]]] = {
+    kept.Reason.DELETED: "deleted",
+    kept.Reason.REPLACED: "replaced",
+    kept.Reason.TRUNCATED: "truncated",
+}
+
+RelativePath = tuple[bytes, ...]
+
+
+class _Item(NamedTuple):
+    """One row: what `path` had in `source`, or has now, and the record of its removal if that was kept."""
+
+    path: bytes
+    attr: Attr
+    source: Version | None
+    removal: kept.Version | None = None
+
+
+class Listing:
+    """The lists for one request's path."""
+
+    def __init__(self, engine: MetadataReader, path: ClientPath, versions: Versions) -> None:
+        self._engine = engine
+        self._raw = path.target.raw
+        self._user = path.who.user
+        self._versions = versions
+
+    async def history(self) -> VersionsBody:
+        """Return the live entry and its older versions, newest first. Raises NotFound if there is none."""
+        live, found = self._versions.live, await self._versions.timeline()
+        items = _distinct(self._raw, found, live)
+        if not items:
+            raise NotFound("the path does not exist, and no version or snapshot has it")
+        return VersionsBody(await self._bodies(items), more=len(found) == ROUTES_MAX)
+
+    async def deleted(self, after: RelativePath, limit: int) -> tuple[list[VersionBody], RelativePath | None]:
+        """Return up to `limit` deleted entries after the path `after`, and where to continue if there are more."""
+        if (top := self._versions.live) is None:
+            raise NotFound
+        if not top.is_dir:
+            raise NotADirectory
+        require(self._user, top, LIST)
+        items: list[_Item] = []
+        last, batch = after, max(limit + 1, _STEP)
+        while True:  # the client may not see every path that is found, so none of those can be where it continues
+            of_versions = await self._deleted_versions(top.ino, after, batch)
+            of_snapshots = await self._deleted_from_snapshots(top.ino, after, batch)
+            paths = sorted(of_versions.keys() | of_snapshots.keys())[:batch]
+            for count, path in enumerate(paths):
+                item = self._newest(path, of_versions.get(path), of_snapshots.get(path, ()))
+                if item is not None and len(items) == limit:
+                    return await self._bodies(items), last
+                if item is not None:
+                    items.append(item)
+                    last = path
+                if path in of_snapshots or count % _STEP == 0:
+                    await asyncio.sleep(0)
+            if len(paths) < batch:
+                return await self._bodies(items), None
+            after = paths[-1]
+
+    def _newest(self, path: RelativePath, version: Version | None, snapshots: Sequence[Snapshot]) -> _Item | None:
+        """Return the row for a deleted path: what a restore without a source would choose."""
+        if version is None:  # it may have been replaced since the snapshots, before it was lost
+            routes = self._engine.read(partial(routes_to, names=[*self._versions.names, *path]))
+            version = next(filter(None, self._versions.show(routes[:_STEP])), None)
+        elif all(one.is_automatic and one.created_ns < version.time_ns for one in snapshots):
+            snapshots = ()
+        each = (self._versions.find_permitted(one, path) for one in reversed(snapshots))
+        in_snapshot = next((one for one in each if one is not None and self._versions.has_data(one)), None)
+        if in_snapshot is None and (version is None or not version.is_as_deleted):
+            return None
+        found = newest_first(filter(None, (in_snapshot, version)))
+        return _distinct(b"/".join([self._raw.rstrip(b"/"), *path]), found, None)[0]
+
+    async def _deleted_versions(self, top: InodeId, after: RelativePath, limit: int) -> dict[RelativePath, Version]:
+        """Return the first `limit` deleted paths that have a version for the client, each with the newest."""
+
+        def begin(txn: ReadTxn) -> VersionSearch:
+            removed = [route[-1].id for route in routes_to(txn, self._versions.names) if route[-1].attr.is_dir]
+            return VersionSearch(txn, top, removed, self._user, after)
+
+        search, found = self._engine.read(begin), dict[RelativePath, Version]()
+        while not search.is_done and len(found) < limit:
+            some = self._engine.read(search.step)
+            for (path, old), newest in zip(
+                some, self._versions.show([(one.versions[0],) for one in some]), strict=True
+            ):
+                version = newest or next(filter(None, self._versions.show([(one,) for one in old[1:]])), None)
+                if version is not None and version.is_as_deleted and len(found) < limit:
+                    found[path] = version
+            await asyncio.sleep(0)
+        return found
+
+    async def _deleted_from_snapshots(
+        self, top: InodeId, after: RelativePath, limit: int
+    ) -> dict[RelativePath, list[Snapshot]]:
+        """Return the first `limit` deleted paths that snapshots have, each with some of them, oldest first."""
+        tops = dict.fromkeys(self._engine.read(partial(_snapshots_below, top)), top)
+        tops |= {one.snapshot: one.ino for one in await self._versions.all() if one.snapshot and one.attr.is_dir}
+        search = DeletionSearch(top, dict(sorted(tops.items(), key=lambda pair: pair[0].generation)), self._user)
+        found: dict[RelativePath, list[Snapshot]] = {}
+        while not search.is_done:
+            for relative, snapshot in self._engine.read(search.step):
+                path = tuple(relative.split(b"/"))
+                if not after or path[: len(after)] > after:
+                    found.setdefault(path, []).append(snapshot)
+            if len(found) > 2 * limit:
+                found = {path: found[path] for path in sorted(found)[:limit]}
+            await asyncio.sleep(0)
+        return {path: found[path] for path in sorted(found)[:limit]}
+
+    async def _bodies(self, items: Sequence[_Item]) -> list[VersionBody]:
+        bodies: list[VersionBody] = []
+        left, directories = _COUNTED_MAX, sum(one.attr.is_dir for one in items)
+        token_names: dict[str, str] = {}
+        for item in items:
+            contents = None
+            if item.attr.is_dir:  # each may use half of what is left, so that one large tree leaves some to the others
+                size = TreeSize(item.attr.ino, self._user, share := left if directories == 1 else left // 2)
+                while not size.is_done:
+                    self._engine.read(size.step)
+                    await asyncio.sleep(0)
+                left, directories = left - share + size.left, directories - 1
+                contents = ContentsBody(files=size.files, bytes=size.bytes, partial=size.is_partial)
+            bodies.append(_body(item, item.removal and self._removal(item.removal, token_names), contents))
+            if len(bodies) % _STEP == 0:
+                await asyncio.sleep(0)
+        return bodies
+
+    def _removal(self, record: kept.Version, token_names: dict[str, str]) -> RemovalBody:
+        token, uid, address, mount = record.author.token, record.author.uid, record.author.address, record.author.mount
+        if token not in token_names:
+            known = self._engine.read(lambda txn: find_token(txn, token)) if token else None
+            token_names[token] = "" if known is None else known.name
+        return RemovalBody(
+            reason=_REASONS[record.reason], time_ns=record.time_ns, token=token, token_name=token_names[token], uid=uid,
+            address=address, mount=mount,
+        )  # fmt: skip
+
+
+def _snapshots_below(top: InodeId, txn: ReadTxn) -> list[Snapshot]:
+    known = {ROOT: False} | {top: True}
+    return [one for one in table.read_all(txn) if is_below(txn, one.root, known)]
+
+
+def _distinct(path: bytes, found: Sequence[Version], live: Attr | None) -> list[_Item]:
+    """Return a row for the live entry and for each of `found` that differs from the next newer one.
+
+    A kept file that a named or scheduled snapshot has too is listed under that snapshot, which lasts longer.
+    """
+    items = [] if live is None else [_Item(path, live, None)]
+    last = None if live is None else _identity(live.ino, live)
+    for version in found:
+        identity = _identity(version.ino, version.attr)
+        removal = items[-1].removal if items else None
+        if last and removal and removal.reason is kept.Reason.TRUNCATED and identity[1:] == last[1:]:
+            identity = last  # the old content of a truncated file is kept under a new number
+        if version.snapshot is None:
+            items.append(_Item(path, version.attr, version, version.route[-1]))
+        elif identity != last:
+            items.append(_Item(path, version.attr, version))
+        elif (newer := items[-1].source) and newer.route and not (version.snapshot.is_automatic or newer.attr.is_dir):
+            items[-1] = items[-1]._replace(attr=version.attr, source=version)
+        last = identity
+    return items
+
+
+def _identity(ino: int, attr: Attr) -> tuple[object, ...]:
+    """Return what distinguishes one version from another. Renames and new links make none."""
+    return ino, attr.version, attr.mtime_ns, attr.mode, attr.uid, attr.gid, attr.acl
+
+
+def _body(item: _Item, removal: RemovalBody | None, contents: ContentsBody | None) -> VersionBody:
+    (text, encoded), source = exact_text(item.path), item.source
+    return VersionBody(
+        path=text,
+        path_bytes=encoded,
+        snapshot=None if source is None else source.label.decode(),
+        snapshot_ns=None if source is None else source.time_ns,
+        attr=attr_body(item.attr, path=item.path if source is None else source.place.target.raw),
+        removal=removal,
+        contents=contents,
+    )
