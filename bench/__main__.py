@@ -269,7 +269,7 @@ def main() -> None:
         folder = Path(name)
         plain = folder / "plain"
         plain.mkdir()
-        cluster = Cluster(folder, 3, DFS_GARBAGE_DELAY="0.1")
+        cluster = Cluster(folder, 3, DFS_GARBAGE_DELAY="0.1", DFS_AUTO_SNAPSHOTS="false")
         try:
             cluster.start()
             with file_server(plain) as server:

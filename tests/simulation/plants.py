@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from dfslib.datanode.store.block_writer import IncomingBlock
 from dfslib.errors import DfsError
-from dfslib.model import BlockId, InodeId, is_in_snapshot
+from dfslib.model import Attr, BlockId, InodeId, is_in_snapshot
 from dfslib.namenode.api.events.event_store import EventStore
 from dfslib.namenode.api.events.feed import Feed
 from dfslib.namenode.blocks.deferral import Deferral, _count_bytes, _Counted
@@ -35,7 +35,7 @@ from dfslib.peer.blocks.layout import Layouts
 from dfslib.peer.session.client import SessionClient
 from dfslib.runtime.shared_syncs import FilesystemSync
 from dfslib.transfer import open_block
-from dfslib.tree import holders, records
+from dfslib.tree import content, holders, records, versions
 from dfslib.tree.operations.mount_requests import Follow
 from dfslib.tree.operations.operation import Done
 from dfslib.tree.transactions.engine import Txn
@@ -280,6 +280,17 @@ def dropped_shadow() -> None:
     shadows.dissolve = lambda txn, ino, limit, key=b"", heir=None: dissolve(txn, ino, limit)
 
 
+def freed_version() -> None:
+    """Sealing a version frees its content, as if it were any other orphan."""
+    seal = versions.seal
+
+    def seal_empty(txn: Txn, files: Sequence[Attr]) -> None:
+        content.release_content(txn, [file.ino for file in files], 1 << 30)
+        seal(txn, [replace(file, allocated=0) for file in files])
+
+    versions.seal = seal_empty
+
+
 def early_drop() -> None:
     """The replicas of a block are deleted when its encoding begins, before the shards are durable and committed."""
     write_shards = Encoder._write_shards
@@ -309,6 +320,7 @@ PLANTS: Final[dict[str, Callable[[], None]]] = {
     "false-sync": false_sync,
     "forgotten-grants": forgotten_grants,
     "freed-history": freed_history,
+    "freed-version": freed_version,
     "late-steps": late_steps,
     "lost-ledger": lost_ledger,
     "misplaced-append": misplaced_append,

@@ -28,6 +28,7 @@ _STARTS = {
     "false-sync": ("power_cuts", 1),
     "forgotten-grants": ("orders", 22),
     "freed-history": ("snapshots", 1),
+    "freed-version": ("snapshots", 1),
     "late-steps": ("orders", 11),
     "lost-ledger": ("any", 4),
     "misplaced-append": ("reads", 1),

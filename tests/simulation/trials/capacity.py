@@ -27,7 +27,12 @@ FILE_BYTES: Final = 96 << 10
 """Large enough for each file to be a block of its own."""
 _DISK_FILES: Final = (30, 40, 60)
 """The sizes of disks, in files."""
-_SETTINGS: Final = {"DFS_SUSPECT_AFTER": "2", "DFS_DEAD_AFTER": "6", "DFS_GARBAGE_DELAY": "4"}
+_SETTINGS: Final = {
+    "DFS_SUSPECT_AFTER": "2",
+    "DFS_DEAD_AFTER": "6",
+    "DFS_GARBAGE_DELAY": "4",
+    "DFS_AUTO_SNAPSHOTS": "false",
+}
 _EVENTS: Final = 4
 _SETTLE_S: Final = 300.0
 """After a failed proof, repair and the balancer each wait a minute before they retry, up to three times in a row."""

@@ -24,7 +24,7 @@ from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scene import Scene
 from tests.simulation.harness.simulation import Simulation
 
-_SETTINGS: Final = {"DFS_SESSION_GRACE": str(GRACE_S), "DFS_GARBAGE_DELAY": "2"}
+_SETTINGS: Final = {"DFS_SESSION_GRACE": str(GRACE_S), "DFS_GARBAGE_DELAY": "2", "DFS_AUTO_SNAPSHOTS": "false"}
 _SPANS: Final = {"a": 20, "b": 9000, "c": 250_000}
 """Of each program's offsets and lengths. The last one writes blocks of its own."""
 _ROUNDS: Final = 4

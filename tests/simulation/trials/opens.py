@@ -22,7 +22,7 @@ from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scene import Scene
 from tests.simulation.harness.simulation import Simulation
 
-_SETTINGS: Final = {"DFS_SESSION_GRACE": str(GRACE_S), "DFS_GARBAGE_DELAY": "2"}
+_SETTINGS: Final = {"DFS_SESSION_GRACE": str(GRACE_S), "DFS_GARBAGE_DELAY": "2", "DFS_AUTO_SNAPSHOTS": "false"}
 _NAMES: Final = (b"a", b"b", b"c")
 _MOUNTS: Final = ((True,), (True,), (False,), (False, False))
 """Whether each completes names itself. One that does may lose them to others while it is away (orders.py)."""

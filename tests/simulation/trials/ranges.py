@@ -29,7 +29,7 @@ from tests.simulation.harness.scene import Scene
 from tests.simulation.harness.simulation import Simulation
 from tests.stale import again_where_stale
 
-_SETTINGS: Final = {"DFS_SESSION_GRACE": str(GRACE_S), "DFS_GARBAGE_DELAY": "2"}
+_SETTINGS: Final = {"DFS_SESSION_GRACE": str(GRACE_S), "DFS_GARBAGE_DELAY": "2", "DFS_AUTO_SNAPSHOTS": "false"}
 _TURNS: Final = 4
 _CALLS: Final = 15
 _ALL: Final = 1 << 30

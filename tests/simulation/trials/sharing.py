@@ -243,6 +243,7 @@ async def _work_under_harms(simulation: Simulation) -> None:
     replication = chance.choice(("all", "2", "2", "1"))
     has_one_copy = replication == "1"
     settings = SETTINGS | {
+        "DFS_AUTO_SNAPSHOTS": chance.choice(("true", "false", "false")),
         "DFS_GARBAGE_DELAY": chance.choice(("0.1", "3")),
         "DFS_DEAD_AFTER": chance.choice(("4", "60")),
         "DFS_REPLICATION": replication,

@@ -1,6 +1,7 @@
 """Snapshots are taken and deleted between rounds of writes, while blocks move and servers and disks fail.
 
-Each snapshot must keep, byte for byte, what was acknowledged before it. Deleting them all must free every block.
+Each snapshot must keep, byte for byte, what was acknowledged before it. Whatever was replaced or deleted must
+be a version. Deleting all history must free every block.
 """
 
 from __future__ import annotations
@@ -44,6 +45,8 @@ class Snapshots:
         self._files = {}
         """The content of each file, or None once it is gone. A file whose change has an unknown outcome is dropped."""
         self._snapshots = {}
+        self._removed = []
+        """The path and the content of each file that was replaced or deleted."""
 
     async def work(self, end_s):
         for number in itertools.count():
@@ -74,6 +77,8 @@ class Snapshots:
             match chance.choice(("put", "append", "overwrite", "overwrite", "rename", "delete")):
                 case "put":
                     await self._put(path)
+                    if path in self._files:
+                        self._removed.append((path, data))
                 case "append":
                     more = chance.randbytes(chance.choice(_SIZES[:2]))
                     await chance.choice([self._http, *self._mounts]).append(path, more)
@@ -85,6 +90,7 @@ class Snapshots:
                     self._files.update({path: None, to: data})
                 case "delete":
                     await self._http.delete(path)
+                    self._removed.append((path, data))
                     self._files[path] = None
 
     async def _overwrite(self, mount, path, data):
@@ -142,8 +148,18 @@ class Snapshots:
         for path, expected in self._files.items():
             if expected is not None and await self._http.get(path) != expected:
                 raise Broken(f"the live file {path} differs")
+        for path, expected in self._removed:
+            await self._verify_version(path, expected)
+        await self._http.ask("PUT", "", "auto=false", top="schedules/")
         await self._http.ask("DELETE", "d", "recursive=true")
         await self._scene.until(self._is_empty, "all blocks are freed", _HEAL_S, 2)
+
+    async def _verify_version(self, path, expected):
+        with suppress(Missing):
+            for one in json.loads((await self._http.ask("GET", path, top="history/"))[1])["versions"]:
+                if await self._http.get(one["attr"]["path"][1:]) == expected:
+                    return
+        raise Broken(f"no version of {path} has the {len(expected)} bytes that were removed")
 
     async def _fsck(self):
         try:
@@ -163,6 +179,7 @@ class Snapshots:
                 await self._http.ask("DELETE", entry["name"], "recursive=true")
             for one in await self._list():
                 await self._delete(one["name"])
+            await self._http.ask("DELETE", "", top="history/")
         fsck = await self._fsck()
         return fsck["healthy"] and not fsck["blocks"]
 

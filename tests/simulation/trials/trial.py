@@ -65,6 +65,7 @@ class Trial:
         chance, loop, world = self._simulation.chance("choices"), self._simulation.loop, self._simulation.world
         replication = chance.choice(("all", "2"))
         settings = {**_SETTINGS, "DFS_REPLICATION": replication, "DFS_SESSION_GRACE": _grace(self._simulation)}
+        settings["DFS_AUTO_SNAPSHOTS"] = self._simulation.chance("history").choice(("true", "false"))
         mounts = self._simulation.chance("mounts").choices((True, False), k=2)
         cluster = Cluster(world, chance.choice(self._namenodes), chance.choice((3, 4)), mounts, settings)
         miscounts = watch_ledger(world)
