@@ -432,7 +432,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
     ),
     Setting(
         "DFS_AUTO_SNAPSHOTS", _flag, "true", ("namenode",),
-        "whether automatic snapshots are taken, until `dfs snapshot schedule --auto` has been used",
+        "whether versions and automatic snapshots are kept, until `dfs snapshot schedule --auto` has been used",
     ),
     Setting("DFS_LOCK_MAX", _seconds, "366d", ("namenode",), "the longest lock that a snapshot can be given"),
     Setting("DFS_GARBAGE_DELAY", _seconds, "60", ("namenode",), "seconds that unused blocks are kept"),

@@ -180,7 +180,7 @@ def test_copies_share_blocks(dfs, mount, folder, tmp_path):
 
 
 def test_an_open_file_survives_moved_blocks_and_a_restart(make_cluster, make_mount):
-    cluster = make_cluster(1, DFS_GARBAGE_DELAY="0.1")
+    cluster = make_cluster(1, DFS_GARBAGE_DELAY="0.1", DFS_AUTO_SNAPSHOTS="false")
     mount = make_mount(cluster.url)
     data = random.Random(1).randbytes(3 << 20)
     with HttpNameNode(cluster.url) as dfs:

@@ -41,7 +41,7 @@ def holders(cluster: Cluster) -> set[str]:
 
 @pytest.mark.parametrize("proof", ["", "ab" * 16], ids=["without proofs", "with proofs that agree"])
 def test_four_datanodes_that_lie_cost_no_copy(make_cluster: MakeCluster, proof: str) -> None:
-    cluster = make_cluster(3, DFS_REPLICATION="2", DFS_GARBAGE_DELAY="1", **AT_ONCE)
+    cluster = make_cluster(3, DFS_REPLICATION="2", DFS_GARBAGE_DELAY="1", DFS_AUTO_SNAPSHOTS="false", **AT_ONCE)
     put_all(cluster)
     before = copies(cluster)
     assert len(before) == 2 * len(FILES)

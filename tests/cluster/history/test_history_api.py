@@ -224,7 +224,7 @@ def test_a_snapshot_does_not_hold_a_tree_that_was_just_deleted(make_cluster):
 
 
 def test_fsck_names_an_old_version_that_is_lost(make_cluster):
-    cluster = make_cluster(1)
+    cluster = make_cluster(1, DFS_AUTO_SNAPSHOTS="false")
     client = Client(cluster.url)
     client.put("/d/f", os.urandom(1 << 20))
     client.take("/d", "s")
@@ -236,6 +236,22 @@ def test_fsck_names_an_old_version_that_is_lost(make_cluster):
 
     wait_until(lost, "the datanode is missed")
     wait_until(lambda: lost() == ["/d/f (in snapshot s)"], "the replaced inode is freed")
+
+
+def test_fsck_names_a_deleted_file_that_is_lost_until_it_is_purged(make_cluster):
+    cluster = make_cluster(1)
+    client = Client(cluster.url)
+    client.put("/d/f", os.urandom(1 << 20))
+    client.remove("/d/f")
+    label = client.versions("/d/f")[0]["snapshot"]
+    cluster.datanodes[0].kill()
+
+    def lost():
+        return [one["path"] for one in client.ok("GET", "/cluster/fsck").json()["problems"] if one["kind"] == "lost"]
+
+    wait_until(lambda: lost() == [f"/d/f (in version {label})"], "the datanode is missed")
+    client.ok("DELETE", "/history/d/f")
+    wait_until(lambda: not lost(), "the version is freed")
 
 
 def test_only_an_admin_destroys_history(admin):

@@ -71,9 +71,8 @@ def test_a_recursive_delete_and_a_forced_restore_can_be_undone(admin):
         admin.chmod(path, "755", uid=1000)
     user = admin.with_token(rights="rw", uid=1000, gid=1000, path="/home")
     assert admin.with_token(rights="rw", uid=2000, gid=2000).error("DELETE", "/fs/home/tree", recursive="true")
-    assert kinds(admin) == []
     user.remove("/home/tree")
-    assert kinds(admin) == ["delete"]
+    assert kinds(admin) == []
     admin.ok("POST", "/history/home/tree", op="restore")
     admin.put("/home/tree/file", b"second")
     admin.ok("POST", "/history/home/tree/file", op="restore", force="true")
@@ -81,14 +80,14 @@ def test_a_recursive_delete_and_a_forced_restore_can_be_undone(admin):
     assert b"second" in [admin.read(one["attr"]["path"]) for one in admin.versions("/home/tree/file")]
 
 
-def test_no_snapshot_is_taken_while_they_are_off(admin):
+def test_no_version_is_kept_while_automatic_snapshots_are_off(admin):
     for name in ("one", "two"):
         admin.put(f"/{name}/file", b"content")
     admin.remove("/one")
     admin.ok("PUT", "/schedules/", auto="false")
     admin.remove("/two")
     assert admin.ok("GET", "/schedules/").json()["auto"] is False
-    assert kinds(admin) == ["delete"]
+    assert [one["path"] for one in admin.ok("GET", "/history/", deleted="true").json()["versions"]] == ["/one"]
 
 
 def test_the_root_can_have_a_schedule(admin):

@@ -119,7 +119,7 @@ async def test_defragmentation_continues_after_kills(scene):
     await image.check_at_rest()
 
 
-@scenario(DFS_GARBAGE_DELAY="2")
+@scenario(DFS_GARBAGE_DELAY="2", DFS_AUTO_SNAPSHOTS="false")
 async def test_a_file_that_is_removed_during_a_defragmentation_leaves_nothing(scene):
     image = Image(scene, SIZE)
     await image.open()

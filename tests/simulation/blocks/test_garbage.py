@@ -18,7 +18,7 @@ from tests.simulation.harness.scenario import scenario
 from tests.simulation.harness.scene import Scene, blocks
 
 
-@scenario(DFS_GARBAGE_DELAY="10")
+@scenario(DFS_GARBAGE_DELAY="10", DFS_AUTO_SNAPSHOTS="false")
 async def test_garbage_is_deleted_and_sparse_packs_are_rewritten(scene: Scene) -> None:
     bodies = {f"/p{number}": random.Random(number).randbytes(5000) for number in range(64)}
     await asyncio.gather(*(scene.write(path, data) for path, data in bodies.items()))
@@ -44,7 +44,7 @@ async def test_garbage_is_deleted_and_sparse_packs_are_rewritten(scene: Scene) -
     assert await scene.is_healthy()
 
 
-@scenario(DFS_GARBAGE_DELAY="5")
+@scenario(DFS_GARBAGE_DELAY="5", DFS_AUTO_SNAPSHOTS="false")
 async def test_garbage_of_a_datanode_that_was_away_is_deleted(scene: Scene) -> None:
     await scene.write("/gone", b"x" * 500_000)
     await scene.write("/kept", b"y" * 500_000)

@@ -48,7 +48,7 @@ async def test_a_dead_holder_that_comes_back_keeps_no_copy_that_nobody_knows_of(
     assert await scene.is_healthy()
 
 
-@scenario(3, DFS_REPLICATION="3", DFS_GARBAGE_DELAY="1")
+@scenario(3, DFS_REPLICATION="3", DFS_GARBAGE_DELAY="1", DFS_AUTO_SNAPSHOTS="false")
 async def test_a_copy_that_was_deleted_by_order_is_not_called_damaged(scene: Scene) -> None:
     await scene.write("/file", _CONTENT)
     async with surplus_is_found(scene):

@@ -104,12 +104,12 @@ async def archive_a_folder_that_changes(scene: Scene, above: str, long_name: str
     assert found["top/link"].linkname == "../outside"
 
 
-@scenario(DFS_GARBAGE_DELAY="5")
+@scenario(DFS_GARBAGE_DELAY="5", DFS_AUTO_SNAPSHOTS="false")
 async def test_an_archive_has_what_takes_the_place_of_files_while_it_is_made(scene: Scene) -> None:
     await archive_a_folder_that_changes(scene, "/above", "a")
 
 
-@scenario(DFS_GARBAGE_DELAY="5")
+@scenario(DFS_GARBAGE_DELAY="5", DFS_AUTO_SNAPSHOTS="false")
 async def test_an_archive_has_a_file_whose_path_is_too_long_to_ask_for(scene: Scene) -> None:
     await archive_a_folder_that_changes(scene, f"/{'d' * 200}" * 20, "a" * 200)
 

@@ -14,7 +14,7 @@ from dfslib.namenode.blocks.repair.shards import is_crowded, read_shard
 from dfslib.namenode.cluster.health.census import Reach
 from dfslib.namenode.history.snapshots.check import check
 from dfslib.namenode.history.snapshots.locating import describe_shadow
-from dfslib.tree import records, stripes
+from dfslib.tree import records, stripes, versions
 from dfslib.tree.copies import wanted_copies
 from dfslib.tree.lookup import path_of
 from dfslib.tree.records import BlockRecord
@@ -112,6 +112,8 @@ def _with_paths(txn: ReadTxn, problems: list[ProblemBody]) -> list[ProblemBody]:
 def _path(txn: ReadTxn, ino: InodeId) -> str:
     if is_in_snapshot(ino):
         return (describe_shadow(txn, ino) or b"(in a snapshot)").decode("utf-8", "replace")
+    if (version := versions.find(txn, ino)) is not None:
+        return (b"%b (in version @%d)" % (version.path, ino)).decode("utf-8", "replace")
     for parent, name in records.scan_names(txn, ino):
         if (directory := path_of(txn, parent)) is not None:
             return (directory + b"/" + name).decode("utf-8", "replace")

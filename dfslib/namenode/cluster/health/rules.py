@@ -102,7 +102,7 @@ def _reads(facts: Facts) -> _Findings:
             f"{_blocks(blocks.lost, blocks)} no replica on any known datanode.",
             "Some files cannot be read: their replicas were damaged, erased, or on datanodes that were removed.",
             "`dfs fsck` lists the files. Start a removed datanode if its disk still exists; otherwise restore the "
-            "files from a backup or delete them.",
+            "files from a backup or delete them, and remove their history with `dfs snapshot purge`.",
         )
     if not blocks.is_complete and not blocks.unavailable:
         yield FindingBody(

@@ -67,7 +67,7 @@ class Tree:
     async def make(self, name, data=b"data", parent=ROOT):
         """Create a file on the mount, or a directory if `data` is None."""
         kind = FileType.DIRECTORY if data is None else FileType.FILE
-        ino = (await self.request(wire.Create(parent, name, kind, 0o755))).ino
+        ino = (await self.request(wire.Create(parent, name, kind, 0o755, 0, 0))).ino
         if data:
             await self.write(ino, data)
         return ino
