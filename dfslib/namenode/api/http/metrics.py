@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 
-from prometheus_client import CollectorRegistry, Counter, generate_latest
+from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.registry import Collector
 
@@ -23,20 +24,29 @@ class Metrics:
         for collector in (*collectors, traffic, _LimitsCollector(limits)):
             self._registry.register(collector)
         self.traffic = traffic
-        requests = Counter("dfs_namenode_requests", "Requests answered", ["method", "status"], registry=self._registry)
-        self._labelled = requests.labels
-        self._counters: dict[tuple[str, int], Counter] = {}
-        self.requests = 0
+        self._answered: Counter[tuple[str, int]] = Counter()
+        self._registry.register(_RequestsCollector(self._answered))
+
+    @property
+    def requests(self) -> int:
+        return self._answered.total()
 
     def count(self, method: str, status: int) -> None:
-        self.requests += 1
-        counter = self._counters.get((method, status))
-        if counter is None:
-            counter = self._counters[method, status] = self._labelled(method, str(status))
-        counter.inc()
+        self._answered[method, status] += 1
 
     def text(self) -> bytes:
         return generate_latest(self._registry)
+
+
+class _RequestsCollector(Collector):
+    def __init__(self, answered: Counter[tuple[str, int]]) -> None:
+        self._answered = answered
+
+    def collect(self) -> list[CounterMetricFamily]:
+        family = CounterMetricFamily("dfs_namenode_requests", "Requests answered", labels=["method", "status"])
+        for (method, status), count in self._answered.items():
+            family.add_metric([method, str(status)], count)
+        return [family]
 
 
 class _LimitsCollector(Collector):
