@@ -686,7 +686,11 @@ class VFS:
         await self._writeback.until_flushed(self._files.get(handle).file.ino, self._options.timeout_s)
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
-        return self._files.has_flushed(handle) and not self._locks.holds(self._closing(handle, owner))
+        return (
+            self._files.has(handle)
+            and not self._locks.holds(self._closing(handle, owner))
+            and self._files.has_flushed(handle)
+        )
 
     def _closing(self, number: Handle, owner: LockOwner) -> Holder:
         """Record the close of a descriptor, and return the holder whose POSIX locks it ends."""

@@ -337,7 +337,7 @@ class FileSystem(Protocol):
         ...
 
     def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
-        """Return True if `flush` would succeed without waiting. This call then replaces it."""
+        """Flush without waiting if possible, and return whether that has succeeded. If not, call `flush`."""
         ...
 
     async def fsync(self, handle: Handle, *, data_only: bool) -> None:

@@ -31,15 +31,16 @@ from dfslib.errors import DfsError, Exists, TokenRefused, VolumeFenced
 from dfslib.model import Buffer, InodeId
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog, open_abort
+from dfslib.mount.fuse.busy_poll import BusyPoll
 from dfslib.mount.fuse.mounting import READ_AHEAD_KIB, MountOptions, attach, remove_dead_mounts, unmount
 from dfslib.mount.fuse.notify import Device, KernelBackings, KernelNotifier
 from dfslib.mount.fuse.protocol import Init, Op
 from dfslib.mount.fuse.requests import KernelAnswer, KernelRequest, Malformed, Owners, Requests
 from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.eager_tasks import EagerTasks
-from dfslib.runtime.executor import Executor
 from dfslib.runtime.logs import event
 from dfslib.runtime.mount_table import device_at
+from dfslib.runtime.ports import Ports
 from dfslib.vfs.capabilities import Fate, fate_of
 from dfslib.vfs.filesystem import Caller, FileSystem, Handle, NotRevalidated
 
@@ -89,13 +90,13 @@ class LinuxBinding:
     """Serves one mount. `serve` runs until it is unmounted, externally or by `stop`, or is fenced."""
 
     def __init__(
-        self, filesystem: FileSystem, mountpoint: Path, options: MountOptions, owners: Owners, executor: Executor
+        self, filesystem: FileSystem, mountpoint: Path, options: MountOptions, owners: Owners, ports: Ports
     ) -> None:
         self._fs = filesystem
         self._mountpoint = mountpoint
         self._options = options
         self._root = options.root
-        self._executor = executor
+        self._executor = ports.executor
         self._requests = Requests(filesystem, owners, options.root)
         self._tasks = EagerTasks()
         self._device = -1
@@ -123,6 +124,7 @@ class LinuxBinding:
         """Whether `FileSystem.refusal` may be an error. It reports when it becomes one, but not when it ends."""
         self._buffer = memoryview(bytearray(fuse.BUFFER_BYTES))
         self._expects_long = False
+        self._next = BusyPoll(ports.clock.monotonic_s)
         self._attaching = asyncio.Lock()
         self._ended = asyncio.Event()
         self._finished = asyncio.Event()
@@ -153,6 +155,7 @@ class LinuxBinding:
                 abort = await asyncio.to_thread(open_abort, self._mountpoint)
             if abort is not None:
                 watchdog.add(abort)
+            self._next.register(self._device)
             loop.add_reader(self._device, self._read_requests)
             self._check_callers()
             await self._ended.wait()
@@ -251,8 +254,8 @@ class LinuxBinding:
                     continue
                 return
             self.take(message)
-            if len(self._pending) <= 1:
-                return  # a single sequential caller cannot have sent its next request yet
+            if len(self._pending) == 1 or not (self._pending or self._next.arrives_soon()):
+                return  # a single sequential caller waits for its reply, or is busy with something else
 
     async def _receive_closes(self, ino: InodeId) -> None:
         """See `FileSystem.when_probed`. close(2) queues the RELEASE before it returns, unless read-ahead through that

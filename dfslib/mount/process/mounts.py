@@ -323,7 +323,7 @@ class Mount:
             is_hard=settings.timeout_s == math.inf, replaces=settings.replaces,
         )  # fmt: skip
         owners = Owners(settings.uid, settings.gid)
-        self._binding = LinuxBinding(tree, settings.mountpoint, options, owners, SYSTEM.executor)
+        self._binding = LinuxBinding(tree, settings.mountpoint, options, owners, SYSTEM)
         await self._binding.serve(self._ready.set, self._mounts.abort_watchdog)
 
 

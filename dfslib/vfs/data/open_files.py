@@ -408,19 +408,24 @@ class OpenFiles:
         return writer
 
     def has_flushed(self, number: Handle) -> bool:
-        """Return whether `flush` would succeed with nothing to do."""
+        """Do what `flush` does for a close if that needs no waiting, and return whether it is done."""
         handle = self._handles.get(number)
-        return (
-            handle is not None and handle.fenced is None and not handle.wrote and handle.file.ino not in self._writers
-        )
+        if handle is None or handle.fenced is not None:
+            return False
+        return self._commit_here(handle.file) or not (handle.wrote or handle.file.ino in self._writers)
+
+    def _commit_here(self, file: File) -> bool:
+        """Try to commit the buffered writes of a private file locally, and return whether that was done."""
+        writer = self._writers.get(file.ino)
+        if writer is None or self.writeback is None or not self.writeback.is_private(file.ino):
+            return False
+        return writer.commit_here()
 
     async def flush(self, number: Handle, *, closes: bool = False) -> None:
         """Wait until the file's writes are committed. With `closes`, a local commit of a private file is enough."""
         handle = self.usable(number)
-        if closes and self.writeback is not None and self.writeback.is_private(handle.file.ino):
-            writer = self._writers.get(handle.file.ino)
-            if writer is not None and writer.commit_here():
-                return
+        if closes and self._commit_here(handle.file):
+            return
         lost = await self.written(handle.file.ino)
         handle.check()
         if handle.wrote:

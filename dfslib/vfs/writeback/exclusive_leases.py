@@ -33,6 +33,9 @@ _REFUSED_S: Final = 5.0
 """The wait before a refused exclusive lease is requested again."""
 _IDLE_S: Final = 1.0
 """A lease is downgraded after this long without a change, so a host that dies blocks only what it was changing."""
+_BUSY_FACTOR: Final = 5
+"""It is kept this many times as long while the mount changes other leased directories. A job such as `git gc` returns
+to many of them, and each would cost a commit."""
 _NUMBERS: Final = 4096
 _KNOWN_MAX: Final = 100_000
 """With more cached inodes, of about 500 bytes each, all exclusive leases are returned."""
@@ -235,7 +238,9 @@ class ExclusiveLeases:
         """
         now_s = self._clock.monotonic_s()
         self._idle_since_s = {one: self._idle_since_s.get(one, now_s) for one in self._keys.exclusive}
-        idle = [one for one, since_s in self._idle_since_s.items() if now_s - since_s >= _IDLE_S]
+        is_busy = any(now_s - since_s < _IDLE_S for since_s in self._idle_since_s.values())
+        limit_s = _IDLE_S * (_BUSY_FACTOR if is_busy else 1)
+        idle = [one for one, since_s in self._idle_since_s.items() if now_s - since_s >= limit_s]
         if idle and not self._is_downgrading:
             self._is_downgrading, self._unreported = True, set(idle)
             self._keys.downgrade(idle)

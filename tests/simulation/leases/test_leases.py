@@ -97,6 +97,18 @@ async def test_nobody_waits_for_an_idle_lease_of_a_dead_host(scene):
     assert await seconds_for(scene, scene.write("/own/new", b"")) < 2
 
 
+@scenario(1)
+async def test_a_busy_mount_keeps_an_unused_lease_for_five_seconds(scene):
+    own, _, directory = await own_directory(scene)
+    busy = await scene.world.run(own.process, own.vfs.mkdir(caller(), directory, b"busy", 0o755))
+    held = []
+    for number in range(28):
+        await Program(scene.world, own, busy.ino).make(b"%d" % number, 1)
+        await sleep(0.25)
+        held.append((await listed(scene, own))["directories"])
+    assert (held[14], held[-1]) == (2, 1)
+
+
 async def require_that_only_its_directory_waits(scene, own, server):
     assert (await scene.call("PUT", "/fs/else/file?parents=true", b"", server=server)).status in (200, 201)
     assert (await scene.call("GET", "/fs/own/3", server=server)).status == 503

@@ -16,7 +16,7 @@ from dfslib.mount.fuse.mounting import MountOptions
 from dfslib.mount.fuse.notify import Device
 from dfslib.mount.fuse.protocol import Init, Op
 from dfslib.mount.fuse.requests import Owners
-from dfslib.runtime.system import EXECUTOR
+from dfslib.runtime.system import SYSTEM
 
 
 def negotiate(kernel_minor, max_minor=None):
@@ -24,7 +24,7 @@ def negotiate(kernel_minor, max_minor=None):
 
     async def run():
         filesystem = Mock()
-        binding = LinuxBinding(filesystem, Path("/mnt"), MountOptions("dfs", max_minor=max_minor), Owners(), EXECUTOR)
+        binding = LinuxBinding(filesystem, Path("/mnt"), MountOptions("dfs", max_minor=max_minor), Owners(), SYSTEM)
         reading, writing = os.pipe()
         binding._open_device = Device(writing)
         offered = sum(Init)
