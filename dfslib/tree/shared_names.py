@@ -18,7 +18,10 @@ from dfslib.tree import keys
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 SAVE_NS: Final = 60 * 10**9
-"""How long after the rename to a backup the new file may appear. Some programs write it in between."""
+"""How long after the rename to a backup the new file may appear. Some programs write it in between.
+
+One of the two may have a mount's time and the other the namenode's, so the new file may also seem that much earlier.
+"""
 
 
 class SharedName(msgspec.Struct, frozen=True, array_like=True):
@@ -70,7 +73,7 @@ def after_unlink(txn: Txn, parent: InodeId, name: bytes, ino: InodeId, now_ns: i
 
 def after_move_away(txn: Txn, parent: InodeId, name: bytes, ino: InodeId, now_ns: int) -> None:
     if (shared := find(txn, parent, name)) is not None and shared.ino == ino:
-        _put(txn, parent, name, replace(shared, vacancy_ns=(now_ns, now_ns + SAVE_NS)))
+        _put(txn, parent, name, replace(shared, vacancy_ns=(now_ns - SAVE_NS, now_ns + SAVE_NS)))
 
 
 def after_naming(txn: Txn, parent: InodeId, name: bytes, attr: Attr, now_ns: int) -> None:

@@ -103,7 +103,8 @@ class Clients:
     def of_link(self, shown: str) -> Principal:
         """Return the principal for the secret of a share link. Raises AccessDenied.
 
-        It has the scope and user of the link's maker. http/shares/ confines it further, to what the link shares.
+        It has the scope and user of the link's maker. http/shares/ confines it further, to what the link shares,
+        and checks that this is still in place once mounts have flushed their changes.
         """
 
         def find(txn: ReadTxn) -> Principal:
@@ -111,11 +112,11 @@ class Clients:
             share = None if key is None else find_share(txn, key.id)
             if key is None or share is None or not hmac.compare_digest(share.digest, key.digest):
                 raise AccessDenied(_NO_LINK)
+            if not self.is_live(txn, share):
+                raise AccessDenied(_NO_LINK)
             rights = Rights.WRITE if share.kind is ShareKind.UPLOAD else Rights.READ
             scope = _scope_of(txn, share.token)
-            who = Principal(share.token, rights, scope.path, scope.user, link=share.id)
-            self.share_of(txn, who)
-            return who
+            return Principal(share.token, rights, scope.path, scope.user, link=share.id)
 
         return self._engine.read(find)
 

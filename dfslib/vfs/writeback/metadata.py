@@ -537,10 +537,13 @@ class MetadataWriteback:
         return wire.Attributes(attr, directories=[self._keys.attr(request.parent)])
 
     def _now_ns(self, directories: Sequence[InodeId]) -> int:
-        """Return the current time, but not earlier than the directories' last change."""
+        """Return the current time, but later than the directories' last change.
+
+        Changes with the same time count as one: a share link would pass from a deleted file to the next of its name.
+        """
         now_ns = self._clock.wall_ns()
         for one in directories:
-            now_ns = max(now_ns, self._keys.attr(one).mtime_ns)
+            now_ns = max(now_ns, self._keys.attr(one).mtime_ns + 1)
         return now_ns
 
     def _remove_or_rename(self, request: wire.Unlink | wire.Rmdir | wire.Rename) -> wire.Result:

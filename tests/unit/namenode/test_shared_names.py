@@ -41,7 +41,9 @@ def share(txn, share_id):
     return made
 
 
-@pytest.mark.parametrize(("after_ns", "follows"), [(SAVE_NS, True), (SAVE_NS + 1, False), (-1, False)])
+@pytest.mark.parametrize(
+    ("after_ns", "follows"), [(SAVE_NS, True), (SAVE_NS + 1, False), (-SAVE_NS, True), (-SAVE_NS - 1, False)]
+)
 def test_only_a_prompt_successor_of_a_renamed_file_takes_over(change, after_ns, follows):
     made = change(share, "a")
     change(rename, FILE, BACKUP, 10)

@@ -43,7 +43,7 @@ from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import Location, TreePath, resolve
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath
-from dfslib.tree.shares import ShareRecord
+from dfslib.tree.shares import ShareRecord, find_share
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -72,7 +72,7 @@ class LinkRoutes:
         return [web.get(path, self.get), web.put(path, self.put)]
 
     async def get(self, request: web.Request) -> web.StreamResponse:
-        share, below, params = self._parse(request, "GET")
+        share, below, params = await self._parse(request, "GET")
         with _as_seen_by_recipient(below):
             if share.kind is ShareKind.UPLOAD:
                 if below.names:
@@ -112,7 +112,7 @@ class LinkRoutes:
             yield page
 
     async def put(self, request: web.Request) -> web.Response:
-        share, below, _ = self._parse(request, "PUT")
+        share, below, _ = await self._parse(request, "PUT")
         try:
             with _as_seen_by_recipient(below):
                 if len(below.names) != 1 or below.must_be_dir:
@@ -122,9 +122,13 @@ class LinkRoutes:
             return error_response(error, status=413)
         return answer_json(ReceivedFileBody(size), 201)
 
-    def _parse(self, request: web.Request, method: str) -> tuple[ShareRecord, TreePath, Params]:
+    async def _parse(self, request: web.Request, method: str) -> tuple[ShareRecord, TreePath, Params]:
         """Return the request's link, the path below it, and its parameters."""
-        share = self._engine.read(partial(self._clients.share_of, who=principal_of(request)))
+        who = principal_of(request)
+        if (found := self._engine.read(partial(find_share, share_id=who.link))) is not None:
+            with _as_seen_by_recipient(TreePath(())):
+                await self._paths.recall([TreePath(found.path)])  # a mount may have flushed only half of a save
+        share = self._engine.read(partial(self._clients.share_of, who=who))
         target, query = split_url(request, prefix_names=2)
         if b".." in target.path.names:
             raise InvalidArgument("a path below a link must not contain '..'")
