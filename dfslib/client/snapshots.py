@@ -28,6 +28,7 @@ from dfslib.client.results import (
 )
 from dfslib.client.transfers import raise_error
 from dfslib.client.transport import GONE, Repeat, Transport
+from dfslib.errors import DfsError
 from dfslib.model import SNAPSHOTS
 from dfslib.wire import routes
 from dfslib.wire.attributes import exact_bytes
@@ -216,12 +217,24 @@ def run_steps(send: Callable[[str], RestoreBody], text: str, snapshot: bytes | N
     results: list[Restored] = []
     after = None
     while True:
-        body = send("&".join(filter(None, [text, query(snapshot=snapshot, at=at, after=after)])))
+        try:
+            body = send("&".join(filter(None, [text, query(snapshot=snapshot, at=at, after=after)])))
+        except OSError as error:
+            _name_entry(error)
+            raise
         counts = body.restored, body.kept, body.removed
         results.append(Restored((body.snapshot,), *counts, body.saved_as, tuple(body.missing), body.may_be_older))
         if body.after is None:
             return _total(results)
         snapshot, at, after = snapshot_name(body.snapshot), None, body.after
+
+
+def _name_entry(error: OSError) -> None:
+    """Make the error of a restore name the entry at which it stopped, if that is not the requested path."""
+    if isinstance(cause := error.__cause__, DfsError) and cause.path and error.filename is not None:
+        requested = os.fsencode(error.filename).decode("utf-8", "replace")
+        if cause.path.strip("/") != requested.strip("/"):
+            error.filename = cause.path
 
 
 def new_snapshot_of(body: dict[str, Any]) -> NewSnapshot:

@@ -1,13 +1,14 @@
 """S3 buckets. A bucket is a directory in /buckets, or any directory that is linked to a bucket name.
 
 Links and settings refer to inodes, so they follow a rename, and a directory that takes over a name inherits neither.
-Removing a directory leaves its keys behind. Readers ignore them, and adding a key of the same kind deletes them.
+Removing a directory leaves its keys behind. Readers ignore them, and a restore of the directory takes them over.
+They are deleted when their table is full.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 import msgspec
@@ -120,7 +121,7 @@ def put_link(txn: Txn, name: str, directory: InodeId) -> None:
     A directory that is not a bucket now starts with default settings, even if it was a public bucket earlier.
     """
     links = list(scan_links(txn))
-    stale = [old for old, ino in links if not is_in_tree(txn, ino)]
+    stale = [old for old, ino in links if not is_in_tree(txn, ino)] if len(links) >= KEYS_MAX else []
     if len(links) - len(stale) >= KEYS_MAX:
         raise InvalidArgument(f"the cluster has reached its limit of {KEYS_MAX} linked buckets: unlink some first")
     for old in stale:
@@ -154,12 +155,21 @@ def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
         return
     if txn.get(key) is None:
         known = [old for old, _ in txn.scan(keys.BUCKET_SETTINGS, prefix_end(keys.BUCKET_SETTINGS))]
-        stale = [old for old in known if not is_in_tree(txn, InodeId(keys.state_id(old)))]
+        is_full = len(known) >= KEYS_MAX
+        stale = [old for old in known if is_full and not is_in_tree(txn, InodeId(keys.state_id(old)))]
         if len(known) - len(stale) >= KEYS_MAX:
             raise InvalidArgument(f"at most {KEYS_MAX} buckets can be public or have CORS rules")
         for old in stale:
             txn.delete(old)
     txn.put(key, records.encode(settings))
+
+
+def revive(txn: Txn, original: InodeId, copy: InodeId, names: Iterable[str]) -> None:
+    """Give the restored copy of a directory its settings, and those of its linked `names` that no other bucket has."""
+    put_settings(txn, copy, get_settings(txn, original))
+    for name in names:
+        if (found := find_bucket(txn, name)) is None or found.attr.ino == original:
+            txn.put(keys.bucket_link(name), records.encode(copy))
 
 
 def _reset_unless_bucket(txn: Txn, directory: InodeId) -> None:

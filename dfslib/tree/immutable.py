@@ -13,12 +13,13 @@ from dfslib.tree.transactions.engine import Txn
 
 _TREE_MAX: Final = 10_000
 """The most entries searched for immutable files before a recursive removal."""
+_REMEDY: Final = "an administrator can clear the flag with `dfs chattr -i`"
 
 
 def require_mutable(attr: Attr) -> None:
     """Raise NotPermitted if the file is immutable."""
     if attr.immutable:
-        raise NotPermitted("the file is immutable: an administrator can clear the flag with `dfs chattr -i`")
+        raise NotPermitted(f"the file is immutable: {_REMEDY}")
 
 
 def with_immutable(txn: Txn, attr: Attr, *, immutable: bool) -> Attr:
@@ -48,9 +49,10 @@ def require_none_below(txn: Txn, directory: InodeId) -> None:
     """
     if next(records.scan_state(txn, keys.IMMUTABLES), None) is None:
         return
-    waiting, seen = [directory], 0
+    waiting, seen = [(directory, b"")], 0
     while waiting:
-        for _, dentry in records.scan_dentries(txn, waiting.pop()):
+        here, path = waiting.pop()
+        for name, dentry in records.scan_dentries(txn, here):
             seen += 1
             if seen > _TREE_MAX:
                 raise NotPermitted(
@@ -58,6 +60,7 @@ def require_none_below(txn: Txn, directory: InodeId) -> None:
                     "remove its subdirectories first"
                 )
             if dentry.type is FileType.DIRECTORY:
-                waiting.append(dentry.ino)
+                waiting.append((dentry.ino, path + name + b"/"))
             elif txn.get(keys.immutable(dentry.ino)) is not None:
-                require_mutable(records.named_attr(txn, dentry.ino))
+                text = (path + name).decode("utf-8", "replace")
+                raise NotPermitted(f"the file {text!r} in it is immutable: {_REMEDY}")

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.tree import content, keys, records, versions
+from dfslib.tree.descriptions import carry_description
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.versions import Ancestor, Author, Reason, Version
 
@@ -165,7 +166,7 @@ def _sealed_copy(txn: Txn, file: Attr, parent: InodeId) -> Attr:
     """Store a sealed file that shares the blocks of `file`, and return its attributes as if it had one name."""
     copy = replace(file, ino=records.next_inode(txn), nlink=1)
     content.write_extents(txn, copy.ino, content.read_extents(txn, file.ino))
-    for name, value in _scan_xattrs(txn, file.ino):
+    for name, value in carry_description(dict(_scan_xattrs(txn, file.ino)), file, copy).items():
         txn.put(keys.xattr(copy.ino, name), value)
     records.add_totals(txn, files=1, bytes=copy.allocated)
     versions.seal(txn, [replace(copy, nlink=0, parent=parent)])

@@ -139,7 +139,7 @@ class RestoreBody(msgspec.Struct, frozen=True, kw_only=True):
 
     The counts are of entries in this step: `kept` existed, differ from the snapshot and were left alone. Unless `after`
     is null, repeat the request with it as the parameter `after`. The first step of a rollback returns the name of the
-    snapshot that it took as `saved_as`.
+    snapshot from before its first attempt as `saved_as`.
     """
 
     snapshot: str

@@ -268,7 +268,7 @@ class World:
                 else:
                     assert path not in patched
                     patched.update((one, entry) for one, entry in after.items() if one[: len(path)] == path)
-        assert patched == after
+        assert as_users_see(patched, False) == as_users_see(after, False)
 
     async def roll_back(self):
         if not self.copies or self.dice.random() < 0.6:
@@ -296,6 +296,9 @@ class World:
                 return
         found, has_links = self.copy_of(source[:-2]), not self.has_projects or bool(snapshot.project)
         assert as_users_see(found, has_links) == as_users_see(expected, has_links)
+        comparison = Comparison(expected[()][0].ino, snapshot, None, None)
+        while not comparison.is_done and all(found[path][0].nlink == one[0].nlink for path, one in expected.items()):
+            assert self.engine.read(comparison.step) == []
 
     async def purge(self):
         path, _ = self.pick(*FileType)

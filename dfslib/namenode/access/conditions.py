@@ -10,10 +10,10 @@ from dfslib.errors import AccessDenied, ConditionFailed, DfsError, Exported, Not
 from dfslib.model import FileType, format_etag
 from dfslib.namenode.access.bounds import Bounds, is_inside
 from dfslib.namenode.access.views import ReadView
-from dfslib.namenode.operations.by_path.descriptions import describe
 from dfslib.namenode.operations.by_path.literal import any_entry, existing_object, existing_resource, place_of
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.principal import Principal
+from dfslib.tree.descriptions import describe
 from dfslib.tree.lookup import find
 from dfslib.tree.operations.targets import RequestPath
 from dfslib.tree.transactions.engine import ReadTxn

@@ -180,7 +180,11 @@ class RestorePart(Operation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         source = self._in_snapshot(txn, self.inode.attr(txn))
-        restore = Restore(txn, source, self.mode, self.who.user, now_ns, self.stage, is_in_place=self.is_in_place)
+        is_admin = self.who.rights is Rights.ADMIN and self.who.user is None
+        restore = Restore(
+            txn, source, self.mode, self.who.user, now_ns, self.stage, is_in_place=self.is_in_place,
+            clears_immutable=is_admin and self.mode is RestoreMode.MIRROR,
+        )  # fmt: skip
         names = self.place.target.path.names
         try:
             if self.position is None and self.is_in_place:

@@ -283,3 +283,36 @@ def test_a_huge_request_with_a_wrong_signature_leaves_the_session_alone(bucket: 
     target = f"/{bucket.name}?AWSAccessKeyId={bucket.key.access_key}&Expires=99999999999&Signature=x"
     assert call(gateway.url, "GET", target, **headers).status in (400, 431)
     assert gateway.troubles() == []
+
+
+@pytest.mark.parametrize("how", ["version", "snapshot", "rollback"])
+def test_a_restore_keeps_etags_and_bucket_settings(bucket: Bucket, dfs: HttpNameNode, how: str) -> None:
+    def described() -> list[object]:
+        heads = [bucket.head_object(Key=key, ChecksumMode="ENABLED") for key in ("dir/deleted", "cut", "replaced")]
+        return [*((one["ETag"], one["ChecksumSHA256"]) for one in heads), bucket.get_bucket_cors()["CORSRules"]]
+
+    for key in ("dir/deleted", "cut", "replaced"):
+        bucket.put(key, key.encode(), ChecksumAlgorithm="SHA256")
+    bucket.put_bucket_cors(CORSConfiguration={"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]})
+    dfs.set_bucket_public(bucket.name)
+    dfs.link_bucket(f"also-{how}", bucket.path)
+    before = described()
+    dfs.create_snapshot("/buckets", how)
+    dfs.truncate(f"{bucket.path}/cut", 0)
+    bucket.put("replaced", b"other")
+    if how == "rollback":
+        dfs.rollback(bucket.path, how)
+    else:
+        for key in ("cut", "replaced"):
+            dfs.undelete(f"{bucket.path}/{key}", snapshot=how if how == "snapshot" else None, force=True)
+    assert described() == before
+    dfs.rm(bucket.path, recursive=True)
+    dfs.mkdir(f"/buckets/other-{how}")
+    dfs.set_bucket_public(f"other-{how}")  # this must not discard the settings of the removed bucket
+    if how == "rollback":
+        dfs.rollback(bucket.path, how)
+        assert dfs.diff_snapshots(bucket.path, how) == []
+    else:
+        dfs.undelete(bucket.path, snapshot=how if how == "snapshot" else None)
+    assert described() == before
+    assert {bucket.name, f"also-{how}"} <= {one.name for one in dfs.buckets() if one.public}

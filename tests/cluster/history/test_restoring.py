@@ -83,12 +83,16 @@ def test_hard_links_across_a_border_become_copies(dfs, api):
         assert dfs.stat("/linked/p/x").ino == dfs.stat("/linked/p/y").ino != dfs.stat("/linked/a").ino
 
 
-def test_immutable_files_stop_a_rollback_only_if_they_differ(dfs, api):
+def test_immutable_files_stop_a_tenants_rollback_only_if_they_differ(make_cluster):
+    cluster = make_cluster(1)
+    admin = Client(cluster.url).with_token(rights="admin")
+    api = admin.with_token(rights="rw")
+    dfs = HttpNameNode(cluster.url, token=api.headers["Authorization"].removeprefix("Bearer "))
     for name in ("flagged", "later", "z"):
         api.put(f"/frozen/{name}", b"old")
     dfs.setxattr("/frozen/flagged", IMMUTABLE, b"")
     api.take("/frozen", "s")
-    dfs.removexattr("/frozen/flagged", IMMUTABLE)
+    admin.ok("POST", "/fs/frozen/flagged", op="removexattr", name=IMMUTABLE)
     api.remove("/frozen/flagged")
     dfs.setxattr("/frozen/later", IMMUTABLE, b"")
     for _ in range(2):  # as after an interruption
@@ -100,6 +104,54 @@ def test_immutable_files_stop_a_rollback_only_if_they_differ(dfs, api):
     dfs.setxattr("/frozen/z", IMMUTABLE, b"")
     assert api.error("POST", "/history/frozen", op="rollback", snapshot="s") == "EPERM"
     assert api.read("/frozen/z") == b"new"
+    with dfs, pytest.raises(PermissionError, match="/frozen/z") as failure:
+        dfs.rollback("/frozen", "s")
+    first = admin.restore("/frozen", "rollback", snapshot="s")["saved_as"]
+    assert first in str(failure.value)
+    assert admin.restore("/frozen", "rollback", snapshot="s")["saved_as"] != first
+
+
+def test_an_admins_rollback_clears_later_immutable_flags(dfs, api):
+    before = dict.fromkeys(("appended", "replaced", "same", "was-a-file"), b"old")
+    for name, data in before.items():
+        api.put(f"/ransom/{name}", data)
+    api.take("/ransom", "s")
+    api.ok("POST", "/fs/ransom/appended", b"more", op="append")
+    api.remove("/ransom/was-a-file")
+    added = ["replaced", "note", "was-a-file/note", *(f"new/deep/{number}" for number in range(150))]
+    for name in added:
+        api.put(f"/ransom/{name}", b"new")
+    api.ok("POST", "/fs/ransom/note", op="link", to="/outside-note")
+    for name in (*added, "appended", "same"):
+        dfs.setxattr(f"/ransom/{name}", IMMUTABLE, b"")
+    assert "'note' in it is immutable" in api.send("DELETE", "/fs/ransom/was-a-file", recursive="true").text
+    dfs.rollback("/ransom", "s")
+    assert contents(api, "/ransom") == before
+    assert dfs.diff_snapshots("/ransom", "s") == []
+    assert dfs.listxattr("/outside-note") == [IMMUTABLE]
+
+
+def test_the_diff_is_empty_after_a_rollback_and_shows_later_changes(dfs, api):
+    for name in ("appended", "replaced", "renamed/file", "gone/deep/file", *(f"gone/{n}" for n in range(60))):
+        api.put(f"/back/{name}", b"old")
+    api.ok("POST", "/fs/back/gone/0", op="link", to="/back/link")
+    api.take("/back", "s")
+    api.ok("POST", "/fs/back/appended", b"more", op="append")
+    replace_file(api, "/back/replaced", b"new")
+    dfs.rename("/back/renamed", "/back/other")
+    dfs.rm("/back/gone", recursive=True)
+    dfs.rollback("/back", "s")
+    assert dfs.diff_snapshots("/back", "s") == []
+    for path in ("/back/replaced", "/back/gone/deep/file"):  # only the content differs
+        old = dfs.stat(path)
+        dfs.truncate(path, 0)
+        api.ok("POST", f"/fs{path}", b"new", op="append")
+        dfs.utime(path, ns=(old.atime_ns, old.mtime_ns))
+    found = [(one.change, one.path) for one in dfs.diff_snapshots("/back", "s")]
+    assert found == [("removed", "gone"), ("added", "gone"), ("modified", "replaced")]
+    dfs.rm("/back", recursive=True)
+    dfs.rollback("/back", "s")
+    assert dfs.diff_snapshots("/back", "s") == []
 
 
 def test_a_rollback_keeps_an_export_in_a_new_directory(cluster, dfs, api):

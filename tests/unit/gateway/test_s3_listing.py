@@ -20,10 +20,10 @@ from dfslib.gateway.s3.listing import list_objects, list_versions
 from dfslib.gateway.s3.request import Request
 from dfslib.namenode.api.s3 import calls, listing
 from dfslib.namenode.operations.by_path.changes import Put
-from dfslib.namenode.operations.by_path.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
 from dfslib.namenode.operations.by_path.literal import object_or_new, place_of
 from dfslib.namenode.operations.principal import ANYBODY
 from dfslib.tree.create import make_root
+from dfslib.tree.descriptions import EMPTY_ETAG, OBJECT, describe, encode_description
 from dfslib.tree.keys import xattr
 from dfslib.tree.transactions.engine import Txn
 from dfslib.tree.transactions.write_buffer import WriteBuffer

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, InvalidArgument, NotEmpty, NotPermitted
 from dfslib.model import FileType, InodeId
 from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
-from dfslib.namenode.operations.by_path.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
@@ -18,6 +17,7 @@ from dfslib.namenode.operations.principal import require_removable
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
+from dfslib.tree.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.names import RemovalKind, remove_name

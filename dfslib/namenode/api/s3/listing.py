@@ -12,10 +12,10 @@ from typing import Final
 
 from dfslib.errors import AccessDenied, InvalidArgument, NameTooLong, NoSuchBucket, NotADirectory, NotFound
 from dfslib.model import NAME_MAX, PATH_MAX, Attr, FileType, InodeId, User
-from dfslib.namenode.operations.by_path.descriptions import derived_etag, describe, is_object
 from dfslib.namenode.operations.by_path.object_access import ANYONE, is_publishable
 from dfslib.security.modes import LIST, READ, may, require
 from dfslib.tree import keys, records
+from dfslib.tree.descriptions import derived_etag, describe, is_object
 from dfslib.tree.exports import require_entries
 from dfslib.tree.operations.operation import Query, user_of
 from dfslib.tree.operations.places import ByPath

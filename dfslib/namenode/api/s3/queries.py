@@ -9,13 +9,13 @@ from typing import Final
 from dfslib.errors import AccessDenied
 from dfslib.namenode.access.bounds import is_inside
 from dfslib.namenode.operations.by_path import multipart
-from dfslib.namenode.operations.by_path.descriptions import describe, find_parts
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import ANYONE, is_publishable
 from dfslib.namenode.operations.queries import locate_blocks
 from dfslib.security.modes import LIST, READ, SEARCH, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.content import read_some
+from dfslib.tree.descriptions import describe, find_parts
 from dfslib.tree.operations.operation import Query, user_of
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn

@@ -11,7 +11,7 @@ from dfslib.namenode.history.snapshots import rows, shadows, table
 from dfslib.namenode.history.snapshots.past import Past
 from dfslib.namenode.history.snapshots.rows import Group, Row
 from dfslib.namenode.history.snapshots.table import Snapshot
-from dfslib.tree import keys, records
+from dfslib.tree import keys, lock_clock, records
 from dfslib.tree.fsck.check import check as check_tree
 from dfslib.tree.fsck.problem import Problem
 from dfslib.tree.transactions.engine import ReadTxn, prefix_end
@@ -50,6 +50,8 @@ def _check_table(txn: ReadTxn, snapshots: list[Snapshot]) -> Iterator[Problem]:
     for one in snapshots:
         if table.find(txn, one.generation) != one:
             yield Problem(f"snapshot {one.generation} is in the wrong slot")
+        if one.lock_end_ns > lock_clock.read(txn).until_ns:
+            yield Problem(f"the clock of locks stops before the lock of snapshot {one.generation} ends")
         for ino in {one.root, one.project or ROOT}:
             if (root := records.find_attr(Past(txn, one), ino)) is None or not root.is_dir:
                 yield Problem(f"snapshot {one.generation} lacks its directory", ino)

@@ -1,7 +1,8 @@
 """Finds what has changed below a directory since a snapshot, from the rows saved since then.
 
 The time depends on the number of changes in the cluster, not on the size of the directory. Each step reads a bounded
-number of rows, and the next continues at the position that it returns.
+number of rows, and the next continues at the position that it returns. An entry that was changed and then restored is
+no difference (equality.py); only for that is a directory walked.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import Final, Literal, NamedTuple
 from dfslib.errors import Stale
 from dfslib.model import ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history.snapshots import rows, table
+from dfslib.namenode.history.snapshots.equality import TreeComparison, is_equal
 from dfslib.namenode.history.snapshots.past import Past
 from dfslib.namenode.history.snapshots.rows import IndexCursor
 from dfslib.namenode.history.snapshots.saving import is_modified
@@ -84,12 +86,15 @@ def _past(txn: ReadTxn, snapshot: Snapshot) -> Past:
 class Comparison:
     """Compares the directory `top` in the snapshot `old` with the same inode in a later one, or in the live tree.
 
-    If `is_reversed`, the differences lead from the later state to the earlier one.
+    If `is_reversed`, the differences lead from the later state to the earlier one. `new_top` is the directory that has
+    replaced `top` in the later state, if any.
     """
 
     def __init__(
-        self, top: InodeId, old: Snapshot, new: Snapshot | None, user: User | None, is_reversed: bool = False
-    ) -> None:
+        self, top: InodeId, old: Snapshot, new: Snapshot | None, user: User | None, is_reversed: bool = False,
+        new_top: InodeId | None = None,
+    ) -> None:  # fmt: skip
+        self._user = user
         self._is_reversed = is_reversed
         self._top = top
         self._old = old
@@ -98,16 +103,27 @@ class Comparison:
         self._position = rows.index_start(old.generation)
         self._next_name = b""
         """The key of the next name of a file whose hard links take more than one step."""
-        self.is_done = False
+        self._replaced = [] if new_top in (None, top) else [(b"", TreeComparison(top, new_top or top, user))]
+        """The directories that other inodes have replaced, and that may be equal to those."""
+        self._has_rows = not self._replaced
+
+    @property
+    def is_done(self) -> bool:
+        return not self._has_rows and not self._replaced
 
     def step(self, txn: ReadTxn) -> list[Difference]:
         """Return the next differences, possibly none. Raises Stale if one of the snapshots is gone."""
         old, new = _past(txn, self._old), txn if self._new is None else _past(txn, self._new)
+        if self._replaced:
+            if (is_same := self._replaced[-1][1].step(old, new)) is None:
+                return []
+            path, _ = self._replaced.pop()
+            return [] if is_same else replacement(path, FileType.DIRECTORY, FileType.DIRECTORY)
         cursor = IndexCursor(txn, self._position, None if self._new is None else self._new.generation)
         found: list[Difference] = []
         for _ in range(_STEP):
             if (row := cursor.advance()) is None:
-                self.is_done = True
+                self._has_rows = False
                 break
             group, key = row
             kind, ino = key[:1], InodeId(keys.owner(key))
@@ -123,9 +139,7 @@ class Comparison:
             elif (directory := self._paths.of(ino, old, new)) is None:
                 cursor.skip(keys.dentries(ino))
             else:
-                found += _compare_entry(
-                    ino, keys.name_of(key), directory, *((new, old) if self._is_reversed else (old, new))
-                )
+                found += self._compare_entry(ino, keys.name_of(key), directory, old, new)
         self._position = cursor.position
         return found
 
@@ -134,6 +148,8 @@ class Comparison:
         start, self._next_name = self._next_name if self._next_name.startswith(names) else names, b""
         after = records.find_attr(new, ino)
         if after is None or (before := records.find_attr(old, ino)) is None or not is_modified(before, after):
+            return
+        if is_equal(old, before, new, after):
             return
         if ino == self._top:
             yield Difference("modified", b"", after.type)
@@ -146,12 +162,21 @@ class Comparison:
             if _is_name_of(ino, parent, name, old, new) and (directory := self._paths.of(parent, old, new)) is not None:
                 yield Difference("modified", directory + name, after.type)
 
-
-def _compare_entry(parent: InodeId, name: bytes, directory: bytes, old: ReadTxn, new: ReadTxn) -> list[Difference]:
-    before, after = records.get_dentry(old, parent, name), records.get_dentry(new, parent, name)
-    if before == after:
-        return []
-    return replacement(directory + name, before.type if before else None, after.type if after else None)
+    def _compare_entry(
+        self, parent: InodeId, name: bytes, directory: bytes, old: ReadTxn, new: ReadTxn
+    ) -> list[Difference]:
+        before, after = records.get_dentry(old, parent, name), records.get_dentry(new, parent, name)
+        if before == after:
+            return []
+        if before is not None and after is not None and before.type is after.type:
+            if before.type is FileType.DIRECTORY:
+                self._replaced.append((directory + name, TreeComparison(before.ino, after.ino, self._user)))
+                return []
+            if is_equal(old, records.named_attr(old, before.ino), new, records.named_attr(new, after.ino)):
+                return []
+        if self._is_reversed:
+            before, after = after, before
+        return replacement(directory + name, before.type if before else None, after.type if after else None)
 
 
 def replacement(path: bytes, before: FileType | None, after: FileType | None) -> list[Difference]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from heapq import merge
 from itertools import count, groupby, islice
 from typing import Final
@@ -18,14 +19,17 @@ from msgspec.structs import replace
 from dfslib.errors import CrossesProjects, Evicted, Exists, NotPermitted, Stale
 from dfslib.model import CAPABILITY_XATTR, ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history.snapshots import numbers, restored_projects
+from dfslib.namenode.history.snapshots.equality import without_identity
 from dfslib.namenode.history.snapshots.past import EVICTED
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.history.snapshots.view import is_evicted
 from dfslib.security.modes import LIST, READ, may, require
-from dfslib.tree import content, keys, projects, records
+from dfslib.tree import buckets, content, keys, projects, records
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import NewInode, create
+from dfslib.tree.descriptions import carry_description
 from dfslib.tree.exports import require_entries, scan_exports
+from dfslib.tree.immutable import require_none_below
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location, is_below, is_in_tree
 from dfslib.tree.operations.names import RemovalKind, remove_name
@@ -69,7 +73,8 @@ class Position(msgspec.Struct, frozen=True, array_like=True):
 class _Level(msgspec.Struct):
     """A directory of the snapshot, its live counterpart, and the last name done.
 
-    `source` is None for a directory that a rollback empties instead of removing it, because an export is below it.
+    `source` is None for a directory that a rollback empties entry by entry, because an export or an immutable file
+    may be below it. It is removed if it ends up empty.
     """
 
     source: Attr | None
@@ -83,13 +88,15 @@ class Restore:
     """One transaction of a restore from the inode `source`, in a snapshot, to `target`, for `user`.
 
     The transaction enforces the user's right to write. Errors get the path relative to the target. Only a restore
-    that `is_in_place`, to the source's own path, brings back projects.
+    that `is_in_place`, to the source's own path, brings back projects and the settings of buckets. With
+    `clears_immutable`, an immutable file that differs from the snapshot loses its flag instead of stopping the restore.
     """
 
     def __init__(
         self, txn: Txn, source: Attr, mode: RestoreMode, user: User | None, now_ns: int, stage: Stage = Stage.NORMAL,
-        *, is_in_place: bool = False,
+        *, is_in_place: bool = False, clears_immutable: bool = False,
     ) -> None:  # fmt: skip
+        self._clears_immutable = clears_immutable
         self._is_in_place = is_in_place
         self._stage = stage
         self._txn = txn
@@ -146,9 +153,27 @@ class Restore:
         made = create(self._txn, parent, name, new, self._now_ns)
         if source.is_dir and self._is_in_place:
             made = restored_projects.revive(self._txn, numbers.split(source.ino).ino, made)
+            self._revive_bucket(numbers.split(source.ino).ino, made.ino)
         if source.is_dir:
             self._copy_metadata(replace(source, mode=source.mode | (0o700 if self._user else 0)), made.ino)
         return made
+
+    def _revive_bucket(self, original: InodeId, made: InodeId) -> None:
+        """Give a new directory the bucket settings and names of one that is gone, or that this rollback will remove."""
+        names = self._bucket_names.get(original, ())
+        if not names and self._txn.get(keys.bucket_settings(original)) is None:
+            return
+        is_rolled_back = self._mode is RestoreMode.MIRROR and self._levels
+        known = {ROOT: False} | ({self._levels[0].target: True} if is_rolled_back else {})
+        if not is_in_tree(self._txn, original) or is_below(self._txn, original, known):
+            buckets.revive(self._txn, original, made, names)
+
+    @cached_property
+    def _bucket_names(self) -> dict[InodeId, list[str]]:
+        found: dict[InodeId, list[str]] = {}
+        for name, directory in buckets.scan_links(self._txn):
+            found.setdefault(directory, []).append(name)
+        return found
 
     def _move_projects_back(self, top: InodeId) -> None:
         """Rename the projects below `top` to their paths in the snapshot, until the transaction is full.
@@ -207,6 +232,10 @@ class Restore:
         source: Attr | None = self._source
         live = target.attr
         for depth, name in enumerate([*position.directory, position.after]):
+            if depth and self._mode is RestoreMode.MIRROR and (source is None or not source.is_dir):
+                source = None
+                if live is None or not live.is_dir:  # this part is repeated, and has removed the directory before
+                    return
             if live is None or not live.is_dir or not (source.is_dir if source else self._mode is RestoreMode.MIRROR):
                 raise Stale("a directory was removed while it was being restored: start again")
             self._enter(source, live, tuple(position.directory[:depth]), name)
@@ -241,17 +270,36 @@ class Restore:
         live = self._find(level.target, name)
         if live is None or self._is_export(live):
             return
-        if self._has_export(live):
+        if self._has_export(live) or self._may_have_immutable(live):
             self._enter(None, live, self.path)
         else:
             self._remove(level.target, name)
             self.removed += 1
 
     def _remove(self, parent: InodeId, name: bytes) -> None:
+        live = self._place(parent, name).attr
+        is_cleared = live is not None and self._clear_immutable(live)
         remove_name(self._txn, self._place(parent, name), RemovalKind.TREE, self._now_ns)
+        if live is not None and is_cleared and live.nlink > 1:  # its other names may be outside the rollback
+            set_xattr(self._txn, live.ino, IMMUTABLE, b"", self._now_ns)
         self._txn.end_step()
         if self._stage is Stage.TIGHT:
             self._left = 0
+
+    def _clear_immutable(self, live: Attr) -> bool:
+        """Clear a file's immutable flag if it has one and this restore may, and return whether it did."""
+        if is_cleared := live.immutable and self._clears_immutable:
+            remove_xattr(self._txn, live.ino, IMMUTABLE, self._now_ns)
+        return is_cleared
+
+    def _may_have_immutable(self, live: Attr) -> bool:
+        """Return whether a directory cannot be removed in one step, because of immutable files."""
+        try:
+            if live.is_dir:
+                require_none_below(self._txn, live.ino)
+        except NotPermitted:
+            return True
+        return False
 
     def _restore(self, source: Attr, target: Location) -> None:
         parent, name, live = target
@@ -262,7 +310,7 @@ class Restore:
         if live is not None and source.is_dir and live.is_dir:
             self._enter(source, live, self.path)
             return
-        if live is not None and (not self._may_replace(live) or _is_unchanged(source, live)):
+        if live is not None and (not self._may_replace(live) or self._is_intact(source, target)):
             is_rewritten = live.ino == numbers.split(source.ino).ino and live.version != source.version
             self.kept += is_rewritten or (live.type, live.size, live.mtime_ns) != (
                 source.type,
@@ -284,11 +332,18 @@ class Restore:
         is_shrunk = is_original and live is not None and source.nlink == 1 and source.allocated < live.allocated
         if self._stage is Stage.FREEING and not is_shrunk:
             return
+        if live is not None and self._may_have_immutable(live):
+            self._enter(None, live, self.path)
+            return
         self.restored += 1
         twin = self._restored_twin(source, target) if source.nlink > 1 and not source.is_dir else None
         if live is not None and live.ino == twin:
             return
-        if live is None or twin or not (is_original and self._mode is RestoreMode.MIRROR):
+        if live is not None and source.nlink == 1 and live.replication != source.replication:
+            is_original = False  # a locked snapshot may forbid lowering the replication of this inode
+        if live is not None and not twin and is_original and self._mode is RestoreMode.MIRROR:
+            self._clear_immutable(live)
+        else:
             if live is not None:
                 self._remove(parent, name)
             if twin:
@@ -302,6 +357,16 @@ class Restore:
             content.share_content(self._txn, source.ino, live.ino, self._now_ns)
         self._copy_metadata(source, live.ino)
 
+    def _is_intact(self, source: Attr, target: Location) -> bool:
+        """Return whether the target is the unchanged original, and for a rollback still linked to its earlier names.
+
+        A name in a tree that was just removed counts as a link until that tree has been freed.
+        """
+        if target.attr is None or not _is_unchanged(source, target.attr):
+            return False
+        has_links = self._mode is RestoreMode.MIRROR and source.nlink > 1 and not source.is_dir
+        return not has_links or self._restored_twin(source, target) in (None, target.attr.ino)
+
     def _may_replace(self, live: Attr) -> bool:
         """Only a rollback, which has taken a snapshot, replaces a whole directory by a file."""
         if live.is_dir:
@@ -311,25 +376,32 @@ class Restore:
     def _is_equal(self, source: Attr, live: Attr) -> bool:
         """Return whether a live file already has the content and attributes of `source`, as after an earlier restore.
 
-        Replacing it would need quota for both, and fail if it is immutable. An immutable file keeps its flag and links.
+        Replacing it would need quota for both, and fail if it is immutable. An immutable file keeps its links, and a
+        flag that this restore may not clear.
         """
         if live.immutable:
-            source = replace(source, immutable=True, nlink=live.nlink)
+            source = replace(source, immutable=source.immutable or not self._clears_immutable, nlink=live.nlink)
         elif source.nlink > 1:
             return False
-        if is_modified(
-            replace(source, ino=live.ino, ctime_ns=live.ctime_ns, btime_ns=live.btime_ns, version=live.version), live
-        ):
+        if without_identity(source) != without_identity(live):
             return False
         old, new = (
-            (list_xattrs(self._txn, one.ino) | {IMMUTABLE: b""}, content.read_extents(self._txn, one.ino))
+            (self._xattrs_for(live, one) | {IMMUTABLE: b""}, content.read_extents(self._txn, one.ino))
             for one in (source, live)
         )
         return old == new
 
+    def _xattrs_for(self, copy: Attr, source: Attr) -> dict[bytes, bytes]:
+        """Return the extended attributes of `source`, with an S3 description that is valid for `copy`."""
+        original = replace(source, ino=numbers.split(source.ino).ino)
+        return carry_description(list_xattrs(self._txn, source.ino), original, copy)
+
     def _finish_directory(self, level: _Level) -> None:
         """Restore a directory's attributes, now that its entries no longer change its times."""
-        if level.source is None or self._stage is Stage.FREEING:
+        if level.source is None:
+            self._remove_emptied(level)
+            return
+        if self._stage is Stage.FREEING:
             return
         restored_projects.enforce(self._txn, level.target)
         live = records.get_directory(self._txn, level.target)
@@ -337,13 +409,24 @@ class Restore:
         if is_wanted and not _is_unchanged(level.source, live) and (self._user is None or self._user.uid == live.uid):
             self._copy_metadata(level.source, live.ino)
 
+    def _remove_emptied(self, level: _Level) -> None:
+        """Remove a directory that the snapshot lacks, unless it has an export, and restore a file that had its name."""
+        if not records.is_empty(self._txn, level.target):
+            return
+        above, name = self._levels[-1], level.path[-1]
+        self._remove(above.target, name)
+        if above.source is not None and (source := self._find(above.source.ino, name)) is not None:
+            self._restore(source, self._place(above.target, name))
+        else:
+            self.removed += 1
+
     def _copy_metadata(self, source: Attr, ino: InodeId) -> None:
         """Give an inode the attributes of `source`. A user cannot give files away, or set privileged attributes."""
         txn, now_ns, user = self._txn, self._now_ns, self._user
         change = AttrChange(
             mode=source.mode, uid=source.uid, gid=source.gid, atime_ns=source.atime_ns, mtime_ns=source.mtime_ns
         )
-        wanted, present = list_xattrs(txn, source.ino), list_xattrs(txn, ino)
+        wanted, present = self._xattrs_for(records.get_attr(txn, ino), source), list_xattrs(txn, ino)
         if user is not None:
             is_own = user.uid == source.uid and source.gid in user.all_groups
             change = (

@@ -59,6 +59,8 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     """Whether a client without admin rights took it, so that its data counts towards quotas."""
     lock_end_ns: int = 0
     """The reading of the lock clock at which its lock ends (tree/lock_clock.py), or 0."""
+    rollback_to: int = 0
+    """The generation to which `root` is being rolled back, if this snapshot preceded that and it has not finished."""
 
     @property
     def slot(self) -> int:
@@ -181,7 +183,7 @@ def take(txn: Txn, directory: Attr, name: bytes, kind: Kind, now_ns: int, expire
 
 
 def put(txn: Txn, snapshot: Snapshot) -> None:
-    """Store a snapshot's record. Only its times and its lock (locks.py) may change after `take`."""
+    """Store a snapshot's record. Its generation, name, root, project and last inode never change after `take`."""
     txn.put(keys.snapshot(snapshot.slot), records.encode(snapshot))
 
 

@@ -24,7 +24,6 @@ from dfslib.errors import (
 from dfslib.model import Attr, FileType, InodeId, NodeId
 from dfslib.namenode.operations.by_path.contents import EMPTY, Assembled, Joined, Source, read_source
 from dfslib.namenode.operations.by_path.crossing import Mounts, Staged, move_across
-from dfslib.namenode.operations.by_path.descriptions import put_description
 from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.object_access import acl_of_write, apply_acl
@@ -35,6 +34,7 @@ from dfslib.tree import records
 from dfslib.tree.acls import limited_mode
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import make_directories
+from dfslib.tree.descriptions import put_description
 from dfslib.tree.exports import require_entries
 from dfslib.tree.immutable import require_mutable
 from dfslib.tree.keeping import REPLACE

@@ -20,13 +20,13 @@ from dfslib.errors import CrossesProjects, NotFound
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.operations.by_path.contents import EXTENTS_MAX
-from dfslib.namenode.operations.by_path.descriptions import move_description
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.namenode.operations.by_path.replacing import copy_xattrs
 from dfslib.namenode.operations.projects import require_not_leased
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import NewInode, create
+from dfslib.tree.descriptions import move_description
 from dfslib.tree.keeping import DISCARD, Removal
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location

@@ -21,8 +21,8 @@ from dfslib.errors import (
     ReadOnly,
 )
 from dfslib.model import NAME_MAX, ROOT, SNAPSHOTS, Attr, FileType
-from dfslib.namenode.operations.by_path.descriptions import is_object
 from dfslib.tree.buckets import BUCKETS, Bucket, find_bucket
+from dfslib.tree.descriptions import is_object
 from dfslib.tree.lookup import Location, TreePath, resolve
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, NotPermitted
 from dfslib.model import Attr, InodeId
-from dfslib.namenode.operations.by_path.descriptions import IMPLICIT, OBJECT, is_marker
 from dfslib.namenode.operations.by_path.object_access import apply_directory_acl
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import keys, records
 from dfslib.tree.buckets import is_in_buckets
+from dfslib.tree.descriptions import IMPLICIT, OBJECT, is_marker
 from dfslib.tree.keeping import Removal
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.names import RemovalKind, remove_name

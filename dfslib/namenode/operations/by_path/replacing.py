@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from dfslib.errors import InvalidArgument
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.operations.by_path.contents import WHOLE, Assembled, Content, share
-from dfslib.namenode.operations.by_path.descriptions import OBJECT, PARTS
 from dfslib.namenode.operations.by_path.references import move_references
 from dfslib.security.modes import READ, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import DEFAULT_FILE, NewInode, create
+from dfslib.tree.descriptions import OBJECT, PARTS
 from dfslib.tree.keeping import REPLACE
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file

@@ -16,7 +16,7 @@ from dfslib.model import InodeId
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
 from dfslib.namenode.api.http.history.versions import Reap, Version, Versions, by_names
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
-from dfslib.namenode.history.snapshots import purging, table
+from dfslib.namenode.history.snapshots import purging, rollbacks, table
 from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.restoring import Position, Stage
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
@@ -118,14 +118,23 @@ class HistoryChangeRoutes:
         versions, token = Versions(self._engine, path), _parse_token(params)
         params.required("snapshot")
         source = await self._choose(versions, params, token)
-        saved_as = await self._save(context, versions, source) if token is None else None
+        name = await self._save(context, versions, source) if token is None else None
+        saved_as, live = name, versions.live
+        if live is not None and source.snapshot is not None:
+            ino, generation = live.ino, source.snapshot.generation
+            if name is not None:
+                await self._engine.transact(lambda txn: rollbacks.begin(txn, ino, name.encode(), generation))
+            first = self._engine.read(lambda txn: rollbacks.first_saved(txn, ino, generation))
+            saved_as = None if first is None else first.name.decode()
         try:
             body = await self._restore(context, path, versions.names, source, RestoreMode.MIRROR, token)
         except DfsError as error:
             if saved_as is not None:
                 error.message += f"; the rollback is incomplete, and the snapshot {saved_as} has the state before it"
             raise
-        return msgspec.structs.replace(body, saved_as=saved_as)
+        if live is not None and body.after is None:
+            await self._engine.transact(partial(rollbacks.finish, directory=live.ino))
+        return msgspec.structs.replace(body, saved_as=saved_as if token is None else None)
 
     async def copy_out(
         self, path: ClientPath, snapshot: table.Snapshot, to: Sequence[bytes], params: Params, context: Context

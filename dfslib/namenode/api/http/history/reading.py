@@ -68,13 +68,14 @@ class HistoryReadRoutes:
             if not attr.is_dir:
                 raise NotADirectory
             require(path.who.user, attr, LIST)
-        if after is None or old.ino != (after.ino if new is None else new.ino):
-            yield replacement(b"", FileType.DIRECTORY, after.type if after else None)
+        if after is None:
+            yield replacement(b"", FileType.DIRECTORY, None)
             return
+        new_ino = after.ino if new is None else new.ino
         if second is not None and second.generation < first.generation:
-            comparison = Comparison(old.ino, second, first, path.who.user, is_reversed=True)
+            comparison = Comparison(new_ino, second, first, path.who.user, is_reversed=True, new_top=old.ino)
         else:
-            comparison = Comparison(old.ino, first, second, path.who.user)
+            comparison = Comparison(old.ino, first, second, path.who.user, new_top=new_ino)
         while not comparison.is_done:
             yield self._engine.read(comparison.step)
             await asyncio.sleep(0)

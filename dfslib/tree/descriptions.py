@@ -1,8 +1,8 @@
 """What S3 records about an object, stored in extended attributes so that snapshots and backups include it.
 
-The ETag and checksums hold only for the version of the inode that they were computed for. Headers and tags also
-survive a copy that keeps the size and modification time, such as a restore. A mount can write anything to these
-attributes, so a malformed one counts as absent.
+The ETag and checksums hold only for the version of the inode that they were computed for. A move or a restore
+carries them over. Headers and tags also survive any copy that keeps the size and modification time. A mount can write
+anything to these attributes, so a malformed one counts as absent.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from hashlib import md5
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.tree import keys, records
@@ -66,12 +67,15 @@ def derived_etag(attr: Attr) -> str:
     return md5(b"%d-%d" % (attr.ino, attr.version), usedforsecurity=False).hexdigest() + "-1"
 
 
-def describe(txn: ReadTxn, attr: Attr) -> Description:
-    data = txn.get(keys.xattr(attr.ino, OBJECT))
+def _parse(data: bytes | None) -> _Stored | None:
     try:
-        stored = None if data is None else _decode(data)
+        return None if data is None else _decode(data)
     except UNDECODABLE:
-        stored = None
+        return None
+
+
+def describe(txn: ReadTxn, attr: Attr) -> Description:
+    stored = _parse(txn.get(keys.xattr(attr.ino, OBJECT)))
     if stored is not None and (attr.is_dir or stored.is_of(attr)):
         return stored.s3
     if stored is not None and (stored.size, stored.mtime_ns) == (attr.size, attr.mtime_ns):
@@ -88,6 +92,14 @@ def move_description(txn: Txn, source: Attr, copy: Attr) -> None:
     """Keep the ETag and checksums of a file valid for the inode to which it has moved."""
     if (description := describe(txn, source)).etag != derived_etag(source):
         put_description(txn, copy, description, None)
+
+
+def carry_description(xattrs: dict[bytes, bytes], original: Attr, copy: Attr) -> dict[bytes, bytes]:
+    """Return the extended attributes of `original` as a copy with the same content needs them to keep the ETag."""
+    stored = _parse(xattrs.get(OBJECT))
+    if stored is None or not stored.is_of(original) or original.is_dir:
+        return xattrs
+    return xattrs | {OBJECT: encode_description(replace(copy, mtime_ns=original.mtime_ns), stored.s3)}
 
 
 def find_parts(txn: ReadTxn, attr: Attr, description: Description) -> PartList | None:
