@@ -143,7 +143,7 @@ class SourceChanged(Stale):
 
 
 class Evicted(DfsError):
-    """An automatic snapshot still lists the file, but its data was deleted to free space."""
+    """A version or an automatic snapshot still lists the file, but its data was deleted to free space."""
 
     code, errno, http_status = "EEVICTED", _errno.EIO, 410
 

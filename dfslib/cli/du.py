@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import posixpath
 from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -20,6 +21,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("paths", metavar="PATH", type=remote_path, nargs="*", default=["/"])
     parser.add_argument("-s", "--summarize", action="store_true", help="print only a total for each path")
     parser.add_argument("-b", "--bytes", action="store_true", help="print sizes in bytes")
+    parser.add_argument("--history", action="store_true", help="add the history of each project, and of / for all")
     add_human(parser)
     add_json(parser)
 
@@ -50,6 +52,12 @@ class _Counter:
             return None
         return None if project.shared_files or project.exports else project.bytes - project.unnamed_bytes
 
+    def history(self, path: str) -> dict[str, int]:
+        """Return the bytes of history of the projects at or below `path`, and of the root, by their paths."""
+        dfs = self._invocation.namenode
+        projects = dfs.projects(path) if dfs.lstat(path).is_dir else []
+        return {"/": dfs.df().snapshot_bytes} | {one.path: one.history_bytes for one in projects}
+
     def _count(self, info: FileInfo) -> int:
         if info.nlink > 1:
             if info.ino in self._seen:
@@ -65,13 +73,16 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     for path in expand_for_read(invocation, args.paths):
         with invocation.reporting():
             known = counter.of_project(path) if args.summarize else None
+            history = counter.history(path) if args.history else {}
             for below, total in counter.totals(path) if known is None else [(path, known)]:
                 if args.summarize and below != path:
                     continue
+                held = history.get(posixpath.normpath("/" + below.lstrip("/")))
                 if args.json:
-                    found.append({"path": below, "bytes": total})
+                    found.append({"path": below, "bytes": total} | ({"history_bytes": held} if args.history else {}))
                 else:
-                    invocation.line(f"{size(total)}\t{invocation.name(below)}")
+                    sizes = [size(total), *(["-" if held is None else size(held)] if args.history else [])]
+                    invocation.line("\t".join([*sizes, invocation.name(below)]))
     if args.json:
         invocation.json(found)
 
@@ -80,8 +91,10 @@ COMMAND = Command(
     examples="""\
   dfs du -sh /projects
   dfs du -b /
+  dfs du -sh --history '/*'
 
-With -s, the total of a project comes from its counters, without a walk.""",
+With -s, the total of a project comes from its counters, without a walk. History is the deleted and overwritten data
+that versions and snapshots hold. It is measured by project, so other directories show a dash.""",
     configure=_configure,
     run=_run,
 )

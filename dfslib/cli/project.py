@@ -37,12 +37,13 @@ def show(projects: Sequence[ProjectInfo], args: argparse.Namespace, invocation: 
 
 
 def _table(projects: Sequence[ProjectInfo], invocation: Invocation) -> None:
-    rows = [["USED", "QUOTA", "USE%", "FILES", "QUOTA", "USE%", "STATE", "PATH"]]
+    rows = [["USED", "QUOTA", "USE%", "FILES", "QUOTA", "USE%", "STATE", "HISTORY", "PATH"]]
     for one in projects:
-        size = [human(one.bytes), human(one.max_bytes) if one.max_bytes else "-", _percent(one.bytes, one.max_bytes)]
+        used = one.bytes + one.charged_bytes
+        size = [human(used), human(one.max_bytes) if one.max_bytes else "-", _percent(used, one.max_bytes)]
         files = [str(one.files), str(one.max_files or "-"), _percent(one.files, one.max_files)]
-        rows.append([*size, *files, one.state, on_one_line(one.path)])
-    invocation.lines(align(rows, "rrrrrrll"))
+        rows.append([*size, *files, one.state, human(one.history_bytes), on_one_line(one.path)])
+    invocation.lines(align(rows, "rrrrrrlrl"))
 
 
 def _percent(used: int, limit: int | None) -> str:
@@ -57,7 +58,7 @@ def report(project: ProjectInfo, args: argparse.Namespace, invocation: Invocatio
         invocation.json(project.as_json())
     elif not invocation.quiet:
         _table([project], invocation)
-    if project.max_bytes and project.bytes > project.max_bytes:
+    if project.max_bytes and project.bytes + project.charged_bytes > project.max_bytes:
         invocation.write_error(
             f"dfs: the project already uses more than {project.max_bytes:,} bytes, so writes will fail"
         )

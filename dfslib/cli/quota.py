@@ -69,7 +69,9 @@ COMMAND = Command(
   dfs quota rm /team                      the directory stays a project
 
 Setting a quota makes the directory a project (dfs project), while it stays in use. SIZE counts file data without
-replicas. A write that does not fit fails with "Disk quota exceeded". Changing a quota needs an admin token.""",
+replicas. A write that does not fit fails with "Disk quota exceeded". Changing a quota needs an admin token.
+HISTORY is the deleted and overwritten data that versions and snapshots hold. It counts in USED only as far as snapshots
+that were taken without an admin token hold it.""",
     configure=_configure,
     run=_run,
 )

@@ -143,7 +143,7 @@ def describe_cluster(status: ClusterStatus) -> list[str]:
             "  To add up the disks instead, set DFS_REPLICATION to a number such as 2 on the namenode.",
         ]
     if status.snapshot_bytes:
-        found.append(f"snapshots: {human(status.snapshot_bytes)} of deleted or overwritten data; see `dfs snapshot ls`")
+        found.append(f"history: {human(status.snapshot_bytes)} of deleted or overwritten data; see `dfs df`")
     if status.erasure_saved_bytes > 0:
         found.append(f"erasure coding: saves {human(status.erasure_saved_bytes)}; see `dfs ec status`")
     if status.auth == "open":

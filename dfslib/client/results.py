@@ -139,7 +139,8 @@ class DiskUsage(Result, frozen=True):
 
     `capacity`, `used` and `free` are sums over the live datanodes' volumes. `available` is how much more file data
     fits, given the cluster's replication. `bytes` is the total size of all files, not counting replicas, and
-    `snapshot_bytes` the data that only snapshots hold. Space that only automatic snapshots hold counts as free.
+    `snapshot_bytes` the data that only history holds. Space that only versions and automatic snapshots hold counts as
+    free.
     `erasure_saved_bytes` is how much less disk space erasure-coded data takes than its replicas would.
     """
 
@@ -708,6 +709,10 @@ class ProjectInfo(Result, frozen=True):
     without holes and replicas. That includes `unnamed_bytes`: unfinished uploads, and deleted files that are not freed
     yet. `files` counts inodes of all types, including the `directories`. A limit is None if there is none.
     `shared_files` have hard links both inside and outside. The files of its `exports` are not counted.
+
+    `history_bytes` is the data that only its versions and snapshots hold, as last measured. Named and scheduled
+    snapshots need `kept_bytes` of that; the rest counts as free space. `charged_bytes` of those are needed only by
+    snapshots that were taken without admin rights, and count towards the quota in addition to `bytes`.
     """
 
     id: int
@@ -721,6 +726,9 @@ class ProjectInfo(Result, frozen=True):
     unnamed_bytes: int
     shared_files: int
     exports: int
+    history_bytes: int
+    kept_bytes: int
+    charged_bytes: int
 
 
 class ShareInfo(Result, frozen=True):

@@ -50,6 +50,7 @@ have entries.
 | `jd` ino            | Limits          | the quota of a deleted project, while history has a row of its directory |
 | `js` ino            | project ids     | the file has names in these projects, and on both sides of a border |
 | `jg` ino session    | Grant           | the part of the project's quota that a mount may use (quotas.py) |
+| `jt` ino upload     | Target          | the path that an unfinished upload in the project is for (uploads.py) |
 | `sj`                | (empty)         | present exactly if there is an `sj` ino key |
 | `sj` ino            | Phase           | the project is being created or removed |
 | `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
@@ -79,6 +80,7 @@ have entries.
 | `shc`               | Reading         | the clock of locks; it runs until the last lock has ended (lock_clock.py) |
 | `shh`               | Head            | the counters of history |
 | `shn`               | map             | the newest snapshot of each project; absent if there are no snapshots |
+| `shl`               | map             | recent history that was deleted to free space, by project (space/losses.py) |
 | `shf` generation    | position in `D` | a deleted snapshot whose rows are being freed |
 | `shp` ino           | (empty)         | a purged shadow file, which belongs to no row and is being freed |
 | `sk` `cluster`      | ClusterRecord   | the cluster's id, format version and epoch |
@@ -141,6 +143,7 @@ RESTORING: Final = b"skrestoring"
 GENERATION: Final = b"skreading"
 HISTORY_HEAD: Final = b"shh"
 NEWEST_SNAPSHOTS: Final = b"shn"
+LOSSES: Final = b"shl"
 AUTOMATIC: Final = b"sha"
 LOCK_CLOCK: Final = b"shc"
 AGE_CLOCK: Final = b"Kc"
@@ -193,6 +196,7 @@ PROJECTS: Final = b"jp"
 DELETED_PROJECTS: Final = b"jd"
 SHARED: Final = b"js"
 GRANTS: Final = b"jg"
+UPLOAD_TARGETS: Final = b"jt"
 CHANGING: Final = b"sj"
 SNAPSHOTS: Final = b"Sr"
 SNAPSHOT_NAMES: Final = b"Sn"
@@ -235,6 +239,8 @@ project: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, PROJECTS)
 shared: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, SHARED)
 deleted_project: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, DELETED_PROJECTS)
 grants: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, GRANTS)
+upload_targets: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, UPLOAD_TARGETS)
+upload_target: Final[Callable[[InodeId, InodeId], bytes]] = partial(_STATE2.pack, UPLOAD_TARGETS)
 phase: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, CHANGING)
 unmarked: Final[Callable[[InodeId, InodeId], bytes]] = partial(_STATE2.pack, CHANGING)
 schedule: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, SCHEDULES)

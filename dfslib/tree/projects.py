@@ -56,6 +56,7 @@ class ProjectRecord(msgspec.Struct, frozen=True, array_like=True):
     """A project's usage and quota. A limit of None is no limit. `shared` counts the shared files with a name in it.
 
     `postponed` is the quota of a project that is being restored from a snapshot (snapshots/restored_projects.py).
+    `charged_bytes` is the data in snapshots that counts towards the quota, as last measured (space/charges.py).
     """
 
     usage: Usage = Usage()
@@ -63,6 +64,12 @@ class ProjectRecord(msgspec.Struct, frozen=True, array_like=True):
     max_files: int | None = None
     shared: int = 0
     postponed: Limits | None = None
+    charged_bytes: int = 0
+
+    @property
+    def used_bytes(self) -> int:
+        """The bytes that count towards the quota."""
+        return self.usage.bytes + self.charged_bytes
 
 
 class Phase(enum.IntEnum):
@@ -100,12 +107,13 @@ def put_project(txn: Txn, project: InodeId, record: ProjectRecord) -> None:
 
 
 def delete_project(txn: Txn, project: InodeId) -> None:
-    """Delete a project's record and grants. If it was changing, the background walk still finishes."""
+    """Delete a project's record, grants and upload targets. If it was changing, the background walk still finishes."""
     if find_project(txn, project) is None:
         return
     txn.delete(keys.project(project))
-    for key, _ in txn.scan(keys.grants(project), prefix_end(keys.grants(project))):
-        txn.delete(key)
+    for prefix in (keys.grants(project), keys.upload_targets(project)):
+        for key, _ in txn.scan(prefix, prefix_end(prefix)):
+            txn.delete(key)
     if left := count_projects(txn) - 1:
         txn.put(keys.PROJECT_COUNT, records.encode(left))
     else:

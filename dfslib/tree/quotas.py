@@ -20,7 +20,7 @@ from msgspec.structs import astuple, replace
 
 from dfslib.errors import QuotaExceeded
 from dfslib.model import FIRST_SNAPSHOT_INODE, Attr, InodeId
-from dfslib.tree import keys, records
+from dfslib.tree import keys, records, uploads
 from dfslib.tree.projects import ProjectRecord, Usage, find_project
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.wire.quotas import UNLIMITED, Amount, ClaimQuota
@@ -80,11 +80,11 @@ def count_usage(txn: Txn) -> None:
             txn.put(keys.project(project), records.encode(replace(record, usage=usage)))
 
 
-def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool) -> None:
+def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool, is_restore: bool = False) -> None:
     """Raise QuotaExceeded if a client's transaction adds more to a project than fits. Call it before `count_usage`.
 
     `session` is the id of the mount's session, or empty. A change that the mount has already acknowledged is not
-    checked, and uses up its grant instead.
+    checked, and uses up its grant instead. A restore shares the blocks of snapshots, so their charge does not count.
 
     A file that a request by path replaces stays as an orphan until its readers are done. Its bytes count as freed,
     unless orphans already hold more than the whole quota, so that keeping them open gains a client little.
@@ -105,7 +105,16 @@ def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool) -> None:
             if is_acknowledged:
                 _use_grant(txn, project, session, amount)
             else:
-                require_room(txn, project, amount, session)
+                require_room(txn, project, amount, session, is_restore=is_restore)
+        if not session and more.bytes <= 0 < more.bytes - more.orphan_bytes:
+            _require_within_quota(txn, project, more.bytes - more.orphan_bytes)
+
+
+def _require_within_quota(txn: ReadTxn, project: InodeId, named_bytes: int) -> None:
+    """Raise QuotaExceeded if an upload has got its name without replacing the file whose quota it was using."""
+    if (record := find_project(txn, project)) is not None and record.max_bytes is not None:
+        named = record.usage.bytes - record.usage.orphan_bytes
+        _require(project, "bytes", named_bytes, named, record.max_bytes)
 
 
 def _has_few_orphans(txn: ReadTxn, project: InodeId) -> bool:
@@ -113,7 +122,7 @@ def _has_few_orphans(txn: ReadTxn, project: InodeId) -> bool:
     return record is None or record.max_bytes is None or record.usage.orphan_bytes <= record.max_bytes
 
 
-def require_room(txn: ReadTxn, project: InodeId, more: Amount, session: str = "") -> int:
+def require_room(txn: ReadTxn, project: InodeId, more: Amount, session: str = "", *, is_restore: bool = False) -> int:
     """Return how many bytes fit into a project, or raise QuotaExceeded if `more` does not fit.
 
     A mount sends a new file directly only after it has flushed the earlier ones, so its pending files do not count.
@@ -122,18 +131,42 @@ def require_room(txn: ReadTxn, project: InodeId, more: Amount, session: str = ""
     if record is None or (record.max_bytes is None and record.max_files is None):
         return UNLIMITED
     grants = dict(_scan_grants(txn, project))
-    used_bytes = record.usage.bytes + sum(grant.pending.bytes for grant in grants.values())
+    charged = 0 if is_restore else record.charged_bytes
+    used_bytes = record.usage.bytes + charged + sum(grant.pending.bytes for grant in grants.values())
+    if record.max_bytes is not None and more.bytes and used_bytes + more.bytes > record.max_bytes:
+        used_bytes -= uploads.replaced_bytes(txn, project)
     used_files = record.usage.files + sum(grant.pending.files for one, grant in grants.items() if one != session)
-    _require(project, "bytes", more.bytes, used_bytes, record.max_bytes)
+    _require(project, "bytes", more.bytes, used_bytes, record.max_bytes, charged)
     _require(project, "files", more.files, used_files, record.max_files)
     return UNLIMITED if record.max_bytes is None else max(0, record.max_bytes - used_bytes)
 
 
-def _require(project: InodeId, unit: str, more: int, used: int, limit: int | None) -> None:
-    if more and limit is not None and used + more > limit:
+def require_room_for_snapshot(txn: ReadTxn, project: InodeId, *, is_for_rollback: bool) -> None:
+    """Raise QuotaExceeded if the snapshots that count towards a project's quota have taken it over its limit.
+
+    A rollback must work after all files were overwritten. So the files do not count for the snapshot that precedes it.
+    """
+    record = find_project(txn, project) if project else None
+    if record is None or record.max_bytes is None or not record.charged_bytes:
+        return
+    if (record.charged_bytes if is_for_rollback else record.used_bytes) > record.max_bytes:
         error = QuotaExceeded(
-            f"quota exceeded: the project uses {used:,} of {limit:,} {unit}, and this needs {more:,} more; "
-            "delete files, or have an administrator raise the quota"
+            f"cannot take a snapshot: the project uses {record.used_bytes:,} of {record.max_bytes:,} bytes, and its "
+            f"snapshots hold {record.charged_bytes:,} of them; have an administrator delete some or raise the quota"
+        )
+        error.project = project
+        raise error
+
+
+def _require(project: InodeId, unit: str, more: int, used: int, limit: int | None, in_snapshots: int = 0) -> None:
+    if more and limit is not None and used + more > limit:
+        advice = "delete files, or have an administrator raise the quota"
+        if in_snapshots:
+            advice = (
+                f"its snapshots hold {in_snapshots:,} of them: have an administrator delete some or raise the quota"
+            )
+        error = QuotaExceeded(
+            f"quota exceeded: the project uses {used:,} of {limit:,} {unit}, and this needs {more:,} more; {advice}"
         )
         error.project = project
         raise error
@@ -176,7 +209,7 @@ def _spare(record: ProjectRecord, grants: list[Grant]) -> Amount:
     def share(limit: int | None, used: int, spare: int) -> int:
         return 0 if limit is None else max(0, min((limit // _SPARE_DIVISOR - spare) // 2, limit - used - spare))
 
-    used_bytes = record.usage.bytes + sum(grant.pending.bytes for grant in grants)
+    used_bytes = record.used_bytes + sum(grant.pending.bytes for grant in grants)
     used_files = record.usage.files + sum(grant.pending.files for grant in grants)
     return Amount(
         share(record.max_bytes, used_bytes, sum(grant.spare.bytes for grant in grants)),

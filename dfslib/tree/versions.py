@@ -21,7 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.tree import content, keys, records
+from dfslib.tree import content, extents, keys, records
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, Txn, prefix_end
 
 NO_DATA: Final = 255
@@ -76,6 +76,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `stamp` is `age_clock` at that time.
     `xattrs` are the extended attributes of an inode that is not a regular file.
     `is_recursive` is set if it was removed by a recursive delete of a directory that was not empty.
+    `is_evicted` is set if the file's data was deleted to free space. The version stays, so that a restore can name it.
     """
 
     id: InodeId
@@ -89,6 +90,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     stamp: int
     xattrs: tuple[tuple[bytes, bytes], ...] = ()
     is_recursive: bool = False
+    is_evicted: bool = False
 
     @property
     def parent(self) -> InodeId:
@@ -197,7 +199,8 @@ def attr_of(txn: ReadTxn, version: Version) -> Attr | None:
     if then.type is not FileType.FILE:
         return then
     if version.owns_inode:
-        return replace(records.named_attr(txn, version.id), nlink=1, parent=InodeId(0), ctime_ns=then.ctime_ns)
+        own = replace(records.named_attr(txn, version.id), nlink=1, parent=InodeId(0), ctime_ns=then.ctime_ns)
+        return replace(own, allocated=own.size) if version.is_evicted else own  # or it would pass for one hole
     file = records.find_attr(txn, then.ino)
     is_intact = file is not None and file.version == then.version and (file.nlink or is_kept(txn, file.ino))
     return then if is_intact else None
@@ -206,6 +209,12 @@ def attr_of(txn: ReadTxn, version: Version) -> Attr | None:
 def is_kept(txn: ReadTxn, ino: InodeId) -> bool:
     """Return whether a file without a name is a version."""
     return txn.get(keys.version_id(ino)) is not None
+
+
+def has_lost_data(txn: ReadTxn, version: Version) -> bool:
+    """Return whether a version is an evicted file, or a removed hard link of one."""
+    owner = version if version.id == version.attr.ino else find(txn, version.attr.ino)
+    return owner is not None and owner.is_evicted
 
 
 def is_settled(txn: ReadTxn) -> bool:
@@ -239,6 +248,26 @@ def drop(txn: Txn, version: Version) -> None:
     elif version.owns_inode and (file := records.named_attr(txn, version.id)).parent:
         _count(txn, file.project, -1, -file.allocated)
         txn.put(keys.orphan(file.ino), content.FREED_IN_PART)
+
+
+def mark_evicted(txn: Txn, version: Version) -> None:
+    """Make a sealed file unreadable, so that `free_evicted` may free its data."""
+    add(txn, replace(version, is_evicted=True))
+
+
+def free_evicted(txn: Txn, version: Version, limit: int) -> bool:
+    """Free up to `limit` pages of an evicted file, and return whether none is left. Its rank then becomes NO_DATA."""
+    pages = list(islice(records.scan_pages(txn, version.id), limit))
+    grown = extents.store(txn, [extents.Edit(version.id, {start: page}, []) for start, page in pages])
+    file = records.named_attr(txn, version.id)
+    records.put_attr(txn, replace(file, allocated=file.allocated + grown))
+    held = get_held(txn, file.project)
+    txn.put(keys.held(file.project), records.encode(replace(held, bytes=held.bytes + grown)))
+    if len(pages) == limit:
+        return False
+    txn.delete(ranked_key(version))
+    add(txn, replace(version, rank=NO_DATA))
+    return True
 
 
 def abandon(txn: Txn, directory: InodeId, heir: int = 0) -> None:

@@ -254,7 +254,8 @@ class DfBody(msgspec.Struct, frozen=True):
 
     `capacity`, `used` and `free` are sums over the disks of live datanodes, each counted once. `available` is how much
     new file data fits before writes are refused. `bytes` is the data in all files, not counting replicas, and
-    `snapshot_bytes` the data that only snapshots hold. Space that only automatic snapshots hold counts as free.
+    `snapshot_bytes` the data that only history holds. Space that only versions and automatic snapshots hold counts as
+    free.
     """
 
     capacity: int

@@ -283,7 +283,7 @@ def key_after_prefix(prefix: bytes) -> bytes:
 class Prepare(msgspec.Struct, frozen=True, array_like=True, tag=14):
     """Raise the errors that a `Put` or `PutPart` of `size` bytes would. Returns `Prepared`.
 
-    A body that `is_staged` needs quota in addition to what it replaces.
+    A body that `is_staged` is collected in an upload first.
     """
 
     name: Name

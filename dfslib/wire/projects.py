@@ -20,6 +20,10 @@ class ProjectBody(msgspec.Struct, frozen=True, kw_only=True):
     yet. `files` counts inodes of all types, including the `directories`. A limit is null if there is none.
     `shared_files` have hard links both inside and outside. `exports` is the number of exports in it, whose files are
     not counted. `path_bytes` is the percent-encoded path, or empty if the path is valid UTF-8.
+
+    `history_bytes` is the data that only its versions and snapshots hold, as last measured. Named and scheduled
+    snapshots need `kept_bytes` of that; the rest counts as free space. `charged_bytes` of those are needed only by
+    snapshots that were taken without admin rights, and count towards the quota in addition to `bytes`.
     """
 
     id: int
@@ -34,6 +38,9 @@ class ProjectBody(msgspec.Struct, frozen=True, kw_only=True):
     unnamed_bytes: int = 0
     shared_files: int = 0
     exports: int = 0
+    history_bytes: int = 0
+    kept_bytes: int = 0
+    charged_bytes: int = 0
 
 
 class ProjectsBody(msgspec.Struct, frozen=True):

@@ -1,15 +1,20 @@
-"""The measurement of history, against what deleting the snapshots then frees."""
+"""The measurement of history, against what deleting snapshots and evicting files then frees."""
 
 from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from functools import partial
+from unittest.mock import ANY
 
 import pytest
 from msgspec.structs import replace
 
+from dfslib.errors import Evicted
 from dfslib.model import FIRST_SNAPSHOT_INODE
-from dfslib.namenode.history.snapshots import freeing, measuring, table
+from dfslib.namenode.history.snapshots import freeing, numbers, shadows, table
+from dfslib.namenode.history.space import evicting, measuring
+from dfslib.namenode.history.space.meter import Meter
 from dfslib.transfer import block_source
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import prefix_end
@@ -22,6 +27,10 @@ def used_bytes(txn, live_only=False):
     pages = txn.scan(keys.CHUNKS, keys.chunks(FIRST_SNAPSHOT_INODE) if live_only else prefix_end(keys.CHUNKS))
     found = (extent for _, value in pages for extent in records.decode_page(value))
     return {(one.block, one.block_offset + at) for one in found for at in range(one.length)}
+
+
+def sealed_files(txn):
+    return [attr.ino for attr in records.scan_attrs(txn) if attr.is_sealed]
 
 
 def unused_on_disks(txn):
@@ -42,7 +51,7 @@ async def delete(world, snapshots):
 
 async def story(world):
     await world.parts.begin()
-    meter = measuring.Meter(world.raw, lambda: 0.0)
+    meter = Meter(world.raw, lambda: 0.0, partial(asyncio.sleep, 0))
     weights = {
         world.create: 10, world.write: 25, world.cut: 10, world.change_names: 8, world.background: 15, world.take: 10,
         world.remove: 2, world.roll_back: 1,
@@ -62,8 +71,11 @@ async def story(world):
         await world.raw.transact(lambda txn, one=one: table.put(txn, replace(one, kind=table.Kind.AUTO)))
     await meter.sizes()
     before = world.raw.read(unused_on_disks)
-    await delete(world, automatic)
-    assert sum(meter.usage.gains.values(), Counter()) <= world.raw.read(unused_on_disks) - before
+    await evicting.evict_all(world.raw, [ino for one in meter.candidates() for ino in one.files], world.now_ns)
+    predicted = meter.usage.gain.total
+    assert predicted <= world.raw.read(unused_on_disks) - before
+    await meter.sizes()
+    assert not +meter.usage.gain.total
 
 
 @pytest.mark.parametrize("number", [*range(3), *(pytest.param(one, marks=pytest.mark.slow) for one in range(3, 30))])
@@ -72,3 +84,56 @@ def test_the_measurement_predicts_what_is_freed(number, monkeypatch):
     monkeypatch.setattr(block_source, "read_block", world.parts.read_block)
     monkeypatch.setattr(measuring, "_STEP", 3)
     asyncio.run(story(world))
+
+
+class EvictingWorld(World):
+    """Most snapshots are automatic. Only they may lose data, and only that of evicted files."""
+
+    def __init__(self, dice):
+        super().__init__(dice)
+        self.evicted = set()
+
+    async def take(self):
+        await super().take()
+        if self.dice.random() < 0.7:
+            await self.raw.transact(lambda txn: table.put(txn, replace(table.read_all(txn)[-1], kind=table.Kind.AUTO)))
+
+    async def evict(self):
+        held = self.raw.read(lambda txn: [one.parent for one in shadows.scan_all(txn)])
+        ino = self.dice.choice([*held, *self.raw.read(sealed_files), self.file()])
+        self.evicted.add(ino)
+        if self.dice.random() < 0.3:  # it is interrupted
+            await self.raw.transact(partial(evicting._evict_some, [ino], self.now_ns))
+        else:
+            await evicting.evict_all(self.raw, [ino], self.now_ns)
+
+    def bytes_of(self, txn, attr):
+        try:
+            return super().bytes_of(txn, attr)
+        except Evicted:
+            slot, _, ino = numbers.split(attr.ino)
+            assert ino in self.evicted
+            assert table.find_in_slot(txn, slot).is_automatic
+            assert table.find_in_slot(txn, slot).incomplete
+            return ANY
+
+
+async def evicting_story(world):
+    await world.parts.begin()
+    weights = {
+        world.create: 8, world.write: 30, world.cut: 10, world.change_names: 8, world.change_attributes: 3,
+        world.background: 15, world.take: 10, world.remove: 3, world.evict: 8, world.verify: 0.5,
+    }  # fmt: skip
+    for act in world.dice.choices(list(weights), list(weights.values()), k=200):
+        await act()
+    await world.verify()
+    await world.finish()
+
+
+@pytest.mark.parametrize("number", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(1, 20))])
+def test_eviction_takes_only_the_chosen_files_from_automatic_snapshots(number, monkeypatch):
+    world = EvictingWorld(chance())
+    monkeypatch.setattr(block_source, "read_block", world.parts.read_block)
+    monkeypatch.setattr(evicting, "_EXTENTS_MAX", 2)
+    monkeypatch.setattr(evicting, "_WRITES_MAX", 5)
+    asyncio.run(evicting_story(world))

@@ -108,5 +108,5 @@ def above(path: str) -> Iterator[str]:
 def require_data(side: Side, path: str, found: Status | None) -> None:
     """Raise OSError(EIO) if an entry is a file whose content is lost."""
     if found is not None and side.is_lost(path, found):
-        evicted = "was deleted from the snapshot to free space, or " if is_in_snapshot(found.st_ino) else ""
+        evicted = "was deleted from history to free space, or " if is_in_snapshot(found.st_ino) else ""
         raise OSError(errno.EIO, f"its data {evicted}is on no reachable datanode; see dfs status", side.place(path))

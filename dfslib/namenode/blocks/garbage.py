@@ -28,6 +28,7 @@ _BATCH: Final = 1000
 """Blocks or stored results per transaction: a few milliseconds of the writer's time."""
 _INODES: Final = 100
 """Inodes per transaction. One that a snapshot has takes about 0.2 ms."""
+_BATCHES_AT_ONCE: Final = 10
 
 
 class Garbage(NamedTuple):
@@ -54,9 +55,7 @@ class GarbageCollector:
     async def run_once(self) -> int:
         """Collect all garbage that is due, and return the number of blocks deleted."""
         reclaimable = self._policy.assess()
-        while await self._engine.transact(lambda txn: reap(txn, _INODES, self._context.clock.wall_ns())):
-            pass
-        while await self._free_orphans():
+        while await self.free_deleted():
             pass
         horizon = self._stamps.older_than(KEEP_S)
         while await self._engine.transact(lambda txn: expire(txn, _BATCH, horizon)):
@@ -74,6 +73,16 @@ class GarbageCollector:
         if total:
             log.info(event("garbage collected", blocks=total))
         return total
+
+    async def free_deleted(self) -> bool:
+        """Free, or seal as versions, a bounded number of deleted files. Return whether more may be left."""
+        for _ in range(_BATCHES_AT_ONCE):
+            reaped = 0
+            if self._engine.read(lambda txn: any(records.scan_state(txn, keys.DETACHED))):
+                reaped = await self._engine.transact(lambda txn: reap(txn, _INODES, self._context.clock.wall_ns()))
+            if not (await self._free_orphans() or reaped):
+                return False
+        return True
 
     async def _free_orphans(self) -> int:
         """Free a batch of unlinked files that are closed, and return their number.

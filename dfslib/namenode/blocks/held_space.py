@@ -1,8 +1,8 @@
-"""The disk space that automatic snapshots hold, which counts as free. snapshot_space.py measures and frees it."""
+"""The disk space that versions and automatic snapshots hold, which counts as free. history/space manages it."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -28,15 +28,17 @@ class HeldSpace:
     """Sizes are in bytes. A datanode's figure includes those of the others on its file system."""
 
     snapshot_bytes: int = 0
-    """The data that only snapshots hold, of any kind, without replicas."""
+    """The data that only history holds, of any kind, without replicas."""
+    kept_bytes: int = 0
+    """The part of that which named and scheduled snapshots hold."""
     reclaimable: Mapping[NodeId, int] = field(default_factory=dict)
-    """The space that deleting the automatic snapshots would free, or is about to free."""
+    """The space that evicting history would free, or is about to free."""
     expected: Mapping[NodeId, int] = field(default_factory=dict)
     """The most that a write may wait for. It also has space that was just freed, and may not be reported yet."""
     compaction_bytes: int = 0
     """The free space that compaction needs to free all of that. A write that would take it waits instead."""
-    may_exist: bool = False
-    """Whether automatic snapshots may hold data, measured or not."""
+    may_exist: Callable[[], bool] = lambda: False
+    """Returns whether history may hold data now, measured or not."""
     as_of_s: float = float("-inf")
     """The monotonic time of the measurement."""
     demands: list[Demand] = field(default_factory=list)

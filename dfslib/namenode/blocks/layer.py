@@ -99,7 +99,7 @@ class BlockLayer:
         return None if count is None else count + self.writer.count_sent_to(node)
 
     def df(self) -> DfBody:
-        """Return the cluster's disk usage. Space that only automatic snapshots hold counts as free."""
+        """Return the cluster's disk usage. Space that only versions and automatic snapshots hold counts as free."""
         context, held = self.context, self.writer.held.reclaimable
         alive = context.registry.alive(context.clock.monotonic_s())
         totals = context.engine.read(records.get_totals) if self.cluster.is_readable else records.Totals()

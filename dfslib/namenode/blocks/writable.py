@@ -24,12 +24,12 @@ _SPARE_BYTES: Final = 4 << 30
 """Optional moves leave a tenth of each disk to clients, up to this much, because replaced blocks are freed late."""
 _HELD_WAIT_S: Final = 25.0
 _MEASURE_WAIT_S: Final = 3.0
-"""How long a write waits for the space of automatic snapshots, and for a measurement that shows whether there is any.
+"""How long a write waits for the space of history, and for a measurement that shows whether there is any.
 The sum is below the timeouts of clients.
 """
 _POLL_S: Final = 0.05
 _SHORT_BLOCK_BYTES: Final = 1 << 20
-"""The size of streamed blocks that depend on the space of snapshots, and so what a stalled upload can ask for."""
+"""The size of streamed blocks that depend on the space of history, and so what a stalled upload can ask for."""
 _REPORTED_S: Final = 2.5
 """Heartbeats report the bytes that a stream has sent within this time."""
 
@@ -138,7 +138,7 @@ class WritableNodes:
     async def before_stream(self, copies: int, size: int | None) -> int | None:
         """Wait until a streamed block can begin. Return the size at which it must end early, or None for no limit.
 
-        A block that fits only in the space of automatic snapshots is kept short. So they are deleted only as bytes
+        A block that fits only in the space of history is kept short. So files are evicted only as bytes
         arrive, and each block goes to the datanodes that have space by then.
         """
         if not self.must_wait(copies, size):
@@ -150,7 +150,7 @@ class WritableNodes:
         return short if self.held.expected and self.must_wait(copies, size) else None
 
     async def before_sending(self, block: BlockId, copies: int, size: int) -> bool:
-        """Wait while a stream's next `size` bytes lack space that automatic snapshots hold, then count them as sent.
+        """Wait while a stream's next `size` bytes lack space that history holds, then count them as sent.
 
         Concurrent streams may each fit, but not together. Returns False if the time ran out.
         """
@@ -177,7 +177,7 @@ class WritableNodes:
     def check_space(self, copies: int, size: int = 0) -> None:
         """Raise NotEnoughDatanodes or NoSpace if a write of `size` bytes (0 if unknown) cannot succeed now.
 
-        The space of automatic snapshots counts as free, so the caller must `wait_for_space` before each block.
+        The space of evictable history counts as free, so the caller must `wait_for_space` before each block.
         """
         if expected := self.held.expected:
             free = [one.free + expected.get(one.id, 0) for one in self._registry.alive(self._monotonic())]
@@ -189,14 +189,13 @@ class WritableNodes:
             raise self.space_error(reason, copies, size=size)
 
     def must_wait(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
-        """Return whether a block of `size` bytes (None if unknown) lacks space that automatic snapshots may hold."""
-        if not (self.held.may_exist or self.held.expected):
-            return False
+        """Return whether a block of `size` bytes (None if unknown) lacks space that history may hold."""
         room = self.room(copies, {}, full)
-        return room is not None and room < self.held.needed_for(_size_max(size))
+        is_short = room is not None and room < self.held.needed_for(_size_max(size))
+        return is_short and (bool(self.held.expected) or self.held.may_exist())
 
     async def wait_for_space(self, copies: int, size: int | None, full: Collection[NodeId] = ()) -> bool:
-        """Wait while a block lacks space and deleting automatic snapshots helps. Return whether it waited for that.
+        """Wait while a block lacks space and evicting history helps. Return whether it waited for that.
 
         `full` are datanodes that have just refused it. If the time runs out, the write fails or succeeds as usual.
         """
@@ -219,7 +218,7 @@ class WritableNodes:
     async def prepare_for(self, copies: int, size: int) -> None:
         """Wait until `check_space` is accurate for a write of `size` bytes in all, and its first bytes fit.
 
-        An announced size deletes no snapshot, because the bytes may never be sent.
+        An announced size evicts nothing, because the bytes may never be sent.
         """
         if size > SLACK_BYTES and self.must_wait(copies, size):
             try:
@@ -231,7 +230,7 @@ class WritableNodes:
 
     async def _wait_for_measurement(self, copies: int) -> None:
         began_s, demand = self._monotonic(), Demand(copies, 0)
-        await self._wait_while(lambda: self.held.may_exist and self.held.as_of_s < began_s, demand, _MEASURE_WAIT_S)
+        await self._wait_while(lambda: self.held.as_of_s < began_s and self.held.may_exist(), demand, _MEASURE_WAIT_S)
 
     async def _wait_while(self, condition: Callable[[], bool], demand: Demand, limit_s: float) -> None:
         until_s = self._monotonic() + limit_s
@@ -289,7 +288,16 @@ class WritableNodes:
         if (away or is_one_late) and self._fits(free, copies, size):
             return NotEnoughDatanodes(f"{reason}, and other datanodes are not responding")
         self._registry.out_of_space_s = self._monotonic()
-        return NoSpace(reason)
+        return NoSpace(f"{reason}; {self._advice()}")
+
+    def _advice(self) -> str:
+        """Say what would free space. Any client may read this, so it names no paths."""
+        if not (kept := self.held.kept_bytes >> 20):
+            return "delete files (`dfs du` shows their sizes), or add a datanode"
+        return (
+            f"named and scheduled snapshots hold {kept:,} MiB of old data: delete some (`dfs snapshot ls` shows what "
+            "each frees), delete files that no such snapshot has, or add a datanode"
+        )
 
     def _fits(self, free: Iterable[int], copies: int, size: int) -> bool:
         # A datanode holds at most one replica of a block, so free space beyond `size` does not help.

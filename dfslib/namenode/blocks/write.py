@@ -94,7 +94,7 @@ class BlockWriter:
     async def wait_for_datanodes(self, copies: int, size: int = 0) -> None:
         """Wait, for a bounded time, until the datanodes can begin a write of `size` bytes (0 if unknown).
 
-        They may still be rejoining after a start or failover, or be full of automatic snapshots.
+        They may still be rejoining after a start or failover, or be full of history.
         """
         if self._writable.has_ample_space(size):
             return

@@ -23,7 +23,7 @@ from dfslib.namenode.operations.by_path.changes import Append, Store, Writable
 from dfslib.namenode.operations.by_path.contents import Content
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.quotas.room import Room
+from dfslib.namenode.quotas.room import Attempt, Room
 from dfslib.tree.operations.contents import Deferred, NotDeferred
 from dfslib.tree.operations.operation import Done
 from dfslib.wire.session import DEFERRED_MAX
@@ -72,8 +72,7 @@ class BodyStore:
         Raises QuotaExceeded, and the errors of Receiver.receive and Service.run.
         """
         if target.project:
-            is_new = target.present is None
-            body = await self._room.admit(body, size, target.project, target.replaced_bytes, is_new=is_new)
+            body = await self._room.admit(body, size, _attempt(target))
         copies = self._writer.copies(target.replication)
         ino = target.present.ino if isinstance(operation, Append) and target.present is not None else InodeId(0)
         origin = Origin(target.path, ino, target.offset, 0)
@@ -100,11 +99,10 @@ class BodyStore:
     async def require_space(self, target: Writable, size: int, *, is_staged: bool) -> None:
         """Raise QuotaExceeded, NotEnoughDatanodes or NoSpace if a body of `size` bytes cannot be stored now.
 
-        One that `is_staged` in an upload needs quota in addition to what it replaces.
+        One that `is_staged` arrives in an upload, so it needs datanodes even if its size is unknown.
         """
         if target.project:
-            more = size if is_staged else size - target.replaced_bytes
-            await self._room.require(target.project, more, is_new=target.present is None)
+            await self._room.require_for(_attempt(target), size, is_staged=is_staged)
         if size or is_staged:
             copies = self._writer.copies(target.replication)
             await self._writer.wait_for_datanodes(copies, size)
@@ -141,3 +139,8 @@ class BodyStore:
                 async with self._deferral.flushed(done.attr.ino):
                     pass
         return done
+
+
+def _attempt(target: Writable) -> Attempt:
+    is_part = target.present is not None and not target.present.nlink
+    return Attempt(target.project, b"" if is_part else target.path, target.replaced_bytes, target.present is None)

@@ -29,6 +29,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     - `directories`: the directories whose attributes are returned after the change.
     - `address`, `mount`: the client's address and mount name, for the audit log.
     - `is_acknowledged`: a program on the mount has seen the change succeed, so no quota may refuse it.
+    - `is_restore`: the change copies from history, so the data in snapshots does not count against its quota.
     """
 
     who: Principal = ANYBODY
@@ -42,6 +43,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     address: str = ""
     mount: str = ""
     is_acknowledged: bool = False
+    is_restore: bool = False
 
 
 INTERNAL: Final = Context(who=THE_CLUSTER)

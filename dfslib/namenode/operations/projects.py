@@ -127,7 +127,7 @@ def check_change(txn: Txn, context: Context) -> None:
         elif value is not None and key.startswith(keys.DETACHED):
             for project in _projects_in(txn, records.get_directory(txn, InodeId(keys.state_id(key)))):
                 _require_no_snapshots(txn, project)
-    enforce_quotas(txn, context.session, is_acknowledged=context.is_acknowledged)
+    enforce_quotas(txn, context.session, is_acknowledged=context.is_acknowledged, is_restore=context.is_restore)
 
 
 def live_directory(txn: ReadTxn, place: ByPath) -> Attr:

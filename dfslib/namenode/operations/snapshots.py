@@ -35,6 +35,7 @@ from dfslib.tree.lookup import TreePath, find, path_of, resolve
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath
+from dfslib.tree.quotas import require_room_for_snapshot
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.volumes import Site
 from dfslib.wire.snapshots import RestoreMode
@@ -64,7 +65,8 @@ def check_snapshot_name(name: bytes) -> None:
 class TakeSnapshot(Operation, frozen=True):
     """Take a named snapshot of a directory. It expires after `ttl_ns` and is locked for `lock_ns`, unless they are 0.
 
-    Raises Exists if the directory has one of this name, NotPermitted for a user who does not own it, and NoSpace.
+    Raises Exists if the directory has one of this name, NotPermitted for a user who does not own it, NoSpace, and
+    QuotaExceeded.
     """
 
     inode: ByPath
@@ -86,7 +88,12 @@ class TakeSnapshot(Operation, frozen=True):
             raise NoSpace(
                 f"the cluster has {count} snapshots: an administrator must delete some with `dfs snapshot rm`"
             )
-        made = table.take(txn, directory, self.name, Kind.NAMED, now_ns, self.ttl_ns and now_ns + self.ttl_ns)
+        is_charged = self.who.rights is not Rights.ADMIN
+        if is_charged:
+            is_for_rollback = self.name.startswith(BEFORE_ROLLBACK.encode())
+            require_room_for_snapshot(txn, directory.project, is_for_rollback=is_for_rollback)
+        expires_ns = self.ttl_ns and now_ns + self.ttl_ns
+        made = table.take(txn, directory, self.name, Kind.NAMED, now_ns, expires_ns, is_charged=is_charged)
         if self.lock_ns:
             locks.lock(txn, made, self.lock_ns, now_ns)
         return Done(directory, created=True)

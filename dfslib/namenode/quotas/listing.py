@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from dfslib.model import ROOT, InodeId
 from dfslib.namenode.access.permissions import reaches
@@ -19,6 +21,9 @@ from dfslib.wire.attributes import exact_text
 from dfslib.wire.projects import ProjectBody, State
 
 _STATES: Final[dict[Phase | None, State]] = {None: "ready", Phase.MARKING: "marking", Phase.REMOVING: "removing"}
+
+HistoryOf = Callable[[InodeId], tuple[int, int]]
+"""Returns a project's `history_bytes` and `kept_bytes`, as last measured."""
 
 
 def list_projects(txn: ReadTxn, directory: InodeId = ROOT, who: Principal = ANYBODY) -> list[ProjectBody]:
@@ -52,7 +57,8 @@ def _describe(txn: ReadTxn, found: Sequence[tuple[InodeId, ProjectRecord]], who:
             ProjectBody(
                 id=project, path=path, path_bytes=path_bytes, state=state, bytes=usage.bytes, files=usage.files,
                 directories=usage.directories, max_bytes=record.max_bytes, max_files=record.max_files,
-                unnamed_bytes=usage.orphan_bytes, shared_files=record.shared, exports=exports[project],
+                unnamed_bytes=usage.orphan_bytes, charged_bytes=record.charged_bytes,
+                shared_files=record.shared, exports=exports[project],
             )
         )  # fmt: skip
     return sorted(bodies, key=lambda body: body.path)
@@ -75,13 +81,21 @@ def _names_of(
     return names
 
 
+def with_history(found: Sequence[ProjectBody], history: HistoryOf) -> list[ProjectBody]:
+    """Add the measured history to descriptions of projects."""
+    sizes = ((one, *history(InodeId(one.id))) for one in found)
+    return [replace(one, history_bytes=held, kept_bytes=kept) for one, held, kept in sizes]
+
+
 class RecentProjects:
     """All projects as of the last `run_once`. Listing thousands takes too long for every status request."""
 
-    def __init__(self, engine: MetadataReader) -> None:
+    def __init__(self, engine: MetadataReader, history: HistoryOf) -> None:
         self._engine = engine
+        self._history = history
         self.projects: Sequence[ProjectBody] = ()
 
     async def run_once(self) -> None:
         has_any = self._engine.read(projects.count_projects)
-        self.projects = await asyncio.to_thread(self._engine.read, list_projects) if has_any else ()
+        found = await asyncio.to_thread(self._engine.read, list_projects) if has_any else ()
+        self.projects = with_history(found, self._history)

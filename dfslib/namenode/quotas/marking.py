@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dfslib.model import InodeId
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.logs import event
-from dfslib.tree import keys, projects, records
+from dfslib.tree import keys, projects, records, uploads
 from dfslib.tree.projects import NO_PROJECT, Phase
 from dfslib.tree.transactions.engine import MetadataReader, ReadTxn, Txn, prefix_end
 
@@ -72,6 +72,7 @@ def _release_orphans(txn: Txn, project: InodeId, limit: int) -> bool:
     """Clear the id of open unlinked files and unfinished uploads: a new project here would have the same id."""
     found = list(islice(projects.scan_orphans(txn, project), limit))
     for attr in found:
+        uploads.forget_target(txn, attr)
         records.put_attr(txn, replace(attr, project=NO_PROJECT))
     return bool(found)
 

@@ -50,9 +50,9 @@ class QuotaGrants:
         total, available, files, usage = cluster.total, cluster.available, cluster.files, record.usage
         quota_left = free_files = None
         if record.max_bytes is not None:
-            quota_left = max(0, record.max_bytes - usage.bytes)
+            quota_left = max(0, record.max_bytes - record.used_bytes)
             available = min(available, quota_left)
-            total = usage.bytes + available
+            total = record.used_bytes + available
         if record.max_files is not None:
             files, free_files = usage.files, max(0, record.max_files - usage.files)
         return SpaceAnswer(total, available, files, cluster.reserve, free_files, quota_left)

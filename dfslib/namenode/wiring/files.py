@@ -47,10 +47,11 @@ from dfslib.namenode.history.schedules.scheduler import Scheduler
 from dfslib.namenode.history.schedules.undo import Undo
 from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.history.snapshots.freeing import free_all
-from dfslib.namenode.history.snapshots.measuring import Meter
 from dfslib.namenode.history.snapshots.view import is_evicted
+from dfslib.namenode.history.space.charges import Charges
+from dfslib.namenode.history.space.datanode_space import DatanodeSpace
+from dfslib.namenode.history.space.meter import Meter
 from dfslib.namenode.history.space.own_disk import OwnDisk
-from dfslib.namenode.history.space.snapshot_space import SnapshotSpace
 from dfslib.namenode.history.version_expiry import VersionExpiry
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
@@ -108,11 +109,14 @@ class Files:
         readers = Readers(self.sessions, reclaiming, context.ports.clock)
         tree_blocks = blocks.context._replace(engine=engine)
         collector = GarbageCollector(tree_blocks, context.stamps, reclaiming, readers)
-        meter = Meter(store.engine, monotonic_s)
+        meter = Meter(store.engine, monotonic_s, collector.free_deleted)
+        self.meter: Final = meter
+        charges = Charges(store.engine, meter, monotonic_s)
         audit = ChangeAudit() if settings["DFS_AUDIT"] == "changes" else None
         room = Room(engine, self.sessions, wall_ns)
+        room.on_reclaimed.append(charges.refresh)
         followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
-        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), followers)
+        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), wall_ns, followers)
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         service = Service(
             engine,
@@ -177,8 +181,8 @@ class Files:
         drop_boxes = DropBoxes(files, limits, settings["DFS_BODY_TIMEOUT"])
         locations = LocationRoutes(engine, paths, clients, trust, registry, deferral, context.ports.clock)
         marker = Marker(engine, service, self.sessions.quotas_changed)
-        snapshots = SnapshotRoutes(engine, paths, service, meter.sizes, settings["DFS_LOCK_MAX"])
-        history = HistoryChangeRoutes(engine, paths, service, room.reap, context.ports.clock)
+        snapshots = SnapshotRoutes(engine, paths, service, meter.sizes, charges, settings["DFS_LOCK_MAX"])
+        history = HistoryChangeRoutes(engine, paths, service, room.reap, charges, context.ports.clock)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
@@ -191,14 +195,15 @@ class Files:
             *ShareRoutes(engine, paths, clients, context.ports.clock, chance).routes(),
             *LinkRoutes(engine, paths, clients, downloads, drop_boxes).routes(),
             *BucketRoutes(store.engine, service, paths).routes(),
-            *ProjectRoutes(engine, service, paths, self.sessions, marker, room).routes(),
+            *ProjectRoutes(engine, service, paths, self.sessions, marker, room, meter).routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),
             *RelayRoutes(exported, trust).routes(),
         ]
         context.jobs.add("garbage", collector.run_once, every_s=_COLLECT_EVERY_S)
-        context.jobs.add("snapshot space", SnapshotSpace(blocks.context, writer, meter).run_once, every_s=0.5)
+        context.jobs.add("history space", DatanodeSpace(blocks.context, writer, meter).run_once, every_s=0.5)
+        context.jobs.add("snapshot charges", charges.run_once, every_s=0.5)
         context.jobs.add("history", partial(free_all, store.engine), every_s=0.5)
         context.jobs.add("metadata space", own_disk.run_once, every_s=0.5)
         context.jobs.add("automatic snapshots", undo.take_periodic, every_s=2)

@@ -8,14 +8,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import NoSpace, NotEnoughDatanodes
+from dfslib.model import InodeId
 from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.cluster.health.census import Census
-from dfslib.namenode.cluster.health.facts import Facts, Skew, Snapshots, Space
+from dfslib.namenode.cluster.health.facts import Facts, Loss, Skew, Snapshots, Space
 from dfslib.namenode.cluster.health.follower_clocks import FollowerClocks
 from dfslib.namenode.cluster.health.rules import assess
 from dfslib.namenode.cluster.health.services import CHECK_EVERY_S, Services
 from dfslib.namenode.cluster.health.status import ClusterStatus, MetadataStatus
 from dfslib.namenode.history.snapshots import freeing, table
+from dfslib.namenode.history.space import losses
 from dfslib.namenode.quotas.listing import RecentProjects
 from dfslib.namenode.sessions.mounts import mounts_of
 from dfslib.namenode.store.failures import FULL_BYTES
@@ -24,6 +26,7 @@ from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.files import Files
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
+from dfslib.tree.lookup import path_of
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.messages import ClusterBody, MetadataBody
 
@@ -57,7 +60,7 @@ class Monitor:
         self._status = ClusterStatus(blocks, self.metadata, peers.clients, peers.exporters, peers.namenodes)
         self.services: Final = Services(store.engine, context.ports.clock)
         self._census = Census(blocks.context, blocks.repair)
-        self._projects = RecentProjects(store.engine)
+        self._projects = RecentProjects(store.engine, files.meter.history_of)
         self._followers = FollowerClocks(peers.namenodes, peers.tls, context.ports.clock)
         self._copied: deque[tuple[float, int]] = deque(maxlen=_SPEED_SAMPLES)
         """Samples of (time, total replicas made), taken while repair is busy."""
@@ -125,6 +128,10 @@ class Monitor:
             {one.kind.value: max(0, now_ns - one.created_ns) / 1e9 for one in snapshots},
             [(one.path.decode("utf-8", "replace"), one.problem) for one in overdue],
             freeing.count_queued(txn),
+            [
+                Loss(_project_path(txn, project), one.files, one.size_bytes, one.snapshots)
+                for project, one in losses.recent(txn, now_ns).items()
+            ],
         )
 
     def _copies_per_s(self) -> float:
@@ -167,3 +174,7 @@ class Monitor:
         nodes = [Skew("datanode", one.id[:8], one.clock.ahead_s(now_s)) for one in self._registry.readable(now_s)]
         mounts = [Skew("mount", one.name, one.clock.ahead_s(now_s)) for one in self._sessions.all() if one.connection]
         return [*nodes, *self._followers.skews, *mounts]
+
+
+def _project_path(txn: ReadTxn, project: InodeId) -> str:
+    return (path_of(txn, project) or b"a deleted project").decode("utf-8", "replace") if project else ""

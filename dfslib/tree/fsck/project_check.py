@@ -47,6 +47,9 @@ def check_projects(txn: ReadTxn, *, has_ids: bool = True) -> Iterator[Problem]:
         project, session = keys.grant_of(key)
         if project not in known or txn.get(keys.session(session)) is None:
             yield Problem("a quota grant belongs to a missing project or session", project)
+    for key, _ in txn.scan(keys.UPLOAD_TARGETS, prefix_end(keys.UPLOAD_TARGETS)):
+        if txn.get(keys.upload(ino := InodeId(keys.last_number(key)))) is None:
+            yield Problem("a project lists the target of an upload that has ended", ino)
     if usages:
         yield from _check_entries(txn, shared)
 

@@ -13,6 +13,7 @@ from dfslib.model import Attr, User
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 T_co = TypeVar("T_co", covariant=True)
+AnyTxn = TypeVar("AnyTxn", Txn, ReadTxn)
 
 
 class Done(NamedTuple):
@@ -63,6 +64,6 @@ def user_of(txn: ReadTxn) -> User | None:
     return txn.user if isinstance(txn, UserView) else None
 
 
-def unrestricted(txn: Txn) -> Txn:
+def unrestricted(txn: AnyTxn) -> AnyTxn:
     """Return the same transaction without permission checks, for writes that follow from one that is checked."""
-    return cast(Txn, txn.whole) if isinstance(txn, UserView) else txn
+    return cast(AnyTxn, txn.whole) if isinstance(txn, UserView) else txn

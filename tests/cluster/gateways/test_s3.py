@@ -178,6 +178,17 @@ def test_quotas_hold_and_count_nothing_twice(bucket: Bucket, dfs: HttpNameNode) 
     bucket.put("small", bytes(100_000))
 
 
+def test_a_replacement_that_fits_is_accepted_after_an_abandoned_one(bucket: Bucket, dfs: HttpNameNode) -> None:
+    dfs.set_quota(bucket.path, 40 * MIB)
+    bucket.put("key", bytes(36 * MIB))
+    bucket.part(bucket.begin("key"), 1, bytes(30 * MIB))
+    upload = bucket.begin("key")
+    bucket.complete(upload, [bucket.part(upload, number, bytes(18 * MIB)) for number in (1, 2)])
+    bucket.part(bucket.begin("key"), 1, bytes(30 * MIB))
+    bucket.put("key", bytes(38 * MIB))
+    assert error_of(bucket.put_object, Key="key", Body=bytes(41 * MIB)) == (507, "QuotaExceeded")
+
+
 def test_snapshots_and_undelete_keep_objects(bucket: Bucket, dfs: HttpNameNode) -> None:
     etag = bucket.put("d/key", b"first", Metadata={"k": "v"}, ContentType="a/b")["ETag"]
     bucket.put("e/key", b"other")

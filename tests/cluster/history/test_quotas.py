@@ -106,6 +106,43 @@ def test_an_unfinished_upload_counts_once(cluster: Cluster, client: HttpNameNode
     assert (project(client, "/parts").bytes, project(client, "/parts").unnamed_bytes) == (200 * KIB, 0)
 
 
+def stage(cluster: Cluster, path: str, size: int, query: str = "") -> str:
+    """Begin an upload and send its bytes. Return the query that commits it."""
+    upload = call(cluster.url, "POST", f"/fs{path}?op=upload{query}").json()["upload"]
+    assert call(cluster.url, "POST", f"/fs{path}?op=part&upload={upload}&offset=0", bytes(size)).status == 200
+    return f"op=commit&upload={upload}&size={size}{query}"
+
+
+def test_an_abandoned_upload_gives_way_to_its_retry_only(cluster: Cluster, client: HttpNameNode) -> None:
+    client.set_quota("/retry", 300 * KIB, parents=True)
+    abandoned = stage(cluster, "/retry/f", 200 * KIB)
+    for name, size in (("other", 200), ("f", 301)):
+        with fails(errno.EDQUOT):
+            client.write_bytes(f"/retry/{name}", bytes(size * KIB))
+    assert project(client, "/retry").unnamed_bytes == 200 * KIB
+    stage(cluster, "/retry/f", 200 * KIB)  # without a size
+    assert call(cluster.url, "POST", f"/fs/retry/f?{abandoned}").status == 410
+    client.write_bytes("/retry/f", bytes(250 * KIB))
+    stage(cluster, "/retry/f", 250 * KIB)
+    retry = stage(cluster, "/retry/f", 280 * KIB)
+    assert call(cluster.url, "POST", f"/fs/retry/f?{retry}").status == 200
+
+
+def test_replacements_in_parts_need_quota_only_for_what_they_add(cluster: Cluster, client: HttpNameNode) -> None:
+    client.set_quota("/swap", 300 * KIB, parents=True)
+    for name in "ab":
+        client.write_bytes(f"/swap/{name}", bytes(140 * KIB))
+    assert call(cluster.url, "POST", f"/fs/swap/a?op=upload&size={160 * KIB}").status == 201
+    assert call(cluster.url, "POST", f"/fs/swap/a?op=upload&size={161 * KIB}").status == 507
+    assert call(cluster.url, "POST", f"/fs/swap/a?op=upload&append=true&size={21 * KIB}").status == 507
+    first, second = (stage(cluster, f"/swap/{name}", 145 * KIB) for name in "ab")
+    client.write_bytes("/swap/small", bytes(10 * KIB))
+    assert call(cluster.url, "POST", f"/fs/swap/a?{first}").status == 200
+    assert call(cluster.url, "POST", f"/fs/swap/b?{second}&append=true").status == 507
+    client.rename("/swap/b", "/swap/moved")
+    assert call(cluster.url, "POST", f"/fs/swap/b?{second}").status == 507
+
+
 def test_borders_and_nesting(cluster: Cluster, client: HttpNameNode, dfs: Dfs) -> None:
     for name in ("one", "two"):
         client.create_project(f"/border/{name}", parents=True)
@@ -166,7 +203,7 @@ def test_the_commands(cluster: Cluster, client: HttpNameNode, dfs: Dfs, tmp_path
     client.put(tmp_path / "tree", "/cli")
     made = json.loads(dfs("quota", "set", "/cli", "3K", "--files", "2000", "--json").stdout)
     assert [made[key] for key in ("state", "bytes", "files", "max_bytes")] == ["ready", 3000, 1508, 3072]
-    assert dfs("quota", "ls", "/cli/3").stdout.split()[-8:] == b"3.0K 3.0K 98% 1508 2000 76% ready /cli".split()
+    assert dfs("quota", "ls", "/cli/3").stdout.split()[-9:] == b"3.0K 3.0K 98% 1508 2000 76% ready 0 /cli".split()
     assert dfs("du", "-sb", "/cli").stdout == dfs("du", "-b", "/cli").stdout.splitlines(keepends=True)[-1]
     usage = json.loads(dfs("df", "/cli/3/3", "--json").stdout)
     assert [usage[key] for key in ("capacity", "used", "available", "files")] == [3072, 3000, 72, 1500]

@@ -214,7 +214,9 @@ async def test_the_namenodes_disk_costs_history_only_while_it_keeps_filling(tree
     await tree.make(b"other")
     counts, free_mib = [], 0
     disk = OwnDisk(
-        tree.raw, lambda: os.statvfs_result((1 << 20, 1 << 20, 100_000, free_mib, free_mib, 0, 0, 0, 0, 255))
+        tree.raw,
+        lambda: os.statvfs_result((1 << 20, 1 << 20, 100_000, free_mib, free_mib, 0, 0, 0, 0, 255)),
+        lambda: tree.now_ns,
     )
     newest = tree.snapshots()[-1]
     for free_mib in (5000, 600, 600, 650, 600):  # noqa: B007

@@ -12,11 +12,12 @@ from dfslib.errors import Exported, InvalidArgument, NotFound
 from dfslib.model import ROOT
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.api.http.files.parsing import identity_of, split_url
+from dfslib.namenode.history.space.meter import Meter
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, RemoveProject, RemoveQuota, SetProject
 from dfslib.namenode.operations.service import Service
-from dfslib.namenode.quotas.listing import containing, list_projects
+from dfslib.namenode.quotas.listing import containing, list_projects, with_history
 from dfslib.namenode.quotas.marking import Marker
 from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.sessions.table import Sessions
@@ -36,7 +37,14 @@ _STEPS_AT_ONCE: Final = 4
 
 class ProjectRoutes:
     def __init__(
-        self, engine: MetadataReader, service: Service, paths: Paths, sessions: Sessions, marker: Marker, room: Room
+        self,
+        engine: MetadataReader,
+        service: Service,
+        paths: Paths,
+        sessions: Sessions,
+        marker: Marker,
+        room: Room,
+        meter: Meter,
     ) -> None:
         self._engine = engine
         self._service = service
@@ -45,6 +53,7 @@ class ProjectRoutes:
         self._leased_among = sessions.leased_among
         self._marker = marker
         self._room = room
+        self._meter = meter
 
     def routes(self) -> list[web.RouteDef]:
         path = r"{path:(?:/[\s\S]*)?}"
@@ -71,9 +80,10 @@ class ProjectRoutes:
         if params.flag("flush"):
             await self._room.reap()
         if params.flag("containing"):
-            return answer_json(ProjectsBody(self._engine.read(partial(containing, directory=directory, who=who))))
-        found = await asyncio.to_thread(self._engine.read, partial(list_projects, directory=directory, who=who))
-        return answer_json(ProjectsBody(found))
+            found = self._engine.read(partial(containing, directory=directory, who=who))
+        else:
+            found = await asyncio.to_thread(self._engine.read, partial(list_projects, directory=directory, who=who))
+        return answer_json(ProjectsBody(with_history(found, self._meter.history_of)))
 
     async def create(self, request: web.Request) -> web.Response:
         path, params = await self._open(request, routes.PROJECTS)
@@ -131,7 +141,7 @@ class ProjectRoutes:
         assert done.attr is not None
         if not (found := self._engine.read(partial(containing, directory=done.attr.ino, who=path.who))):
             raise NotFound("another client has removed the project meanwhile", path.target.text)
-        return answer_json(found[0], 201 if done.created else 200)
+        return answer_json(with_history(found, self._meter.history_of)[0], 201 if done.created else 200)
 
 
 def _limit(params: Params, name: str) -> Limit | None:

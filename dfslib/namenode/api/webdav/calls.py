@@ -67,7 +67,7 @@ class WebDavCalls:
         cluster, found = self._blocks.df(), {}
         for project in projects:
             record = self._engine.read(partial(find_project, project=project))
-            used, available = cluster.bytes if record is None else record.usage.bytes, cluster.available
+            used, available = cluster.bytes if record is None else record.used_bytes, cluster.available
             if record is not None and record.max_bytes is not None:
                 available = min(available, max(0, record.max_bytes - used))
             found[project] = wire.Space(used, available)

@@ -46,6 +46,15 @@ class Space(NamedTuple):
     capacity_bytes: int
 
 
+class Loss(NamedTuple):
+    """History that was deleted to free space. `path` is a project's, or empty for everything outside projects."""
+
+    path: str
+    files: int
+    size_bytes: int
+    snapshots: int = 0
+
+
 class Snapshots(NamedTuple):
     """The number of snapshots of each kind and the age of the newest, and the overdue schedules as (path, reason)."""
 
@@ -54,6 +63,8 @@ class Snapshots(NamedTuple):
     overdue: Sequence[tuple[str, str]] = ()
     freeing: int = 0
     """Deleted snapshots whose history has yet to be freed."""
+    losses: Sequence[Loss] = ()
+    """The history under a day old that was deleted to free space, the largest first."""
 
 
 class Facts(NamedTuple):

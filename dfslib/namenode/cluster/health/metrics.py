@@ -26,9 +26,20 @@ def _snapshot_metrics(facts: Facts) -> list[GaugeMetricFamily]:
     for family, values in ((counts, facts.snapshots.counts), (ages, facts.snapshots.ages_s)):
         for kind, value in values.items():
             family.add_metric([kind], value)
-    held = GaugeMetricFamily("dfs_snapshot_bytes", "Data that only snapshots hold", value=facts.cluster.snapshot_bytes)
+    held = GaugeMetricFamily("dfs_snapshot_bytes", "Data that only history holds", value=facts.cluster.snapshot_bytes)
     freeing = GaugeMetricFamily("dfs_snapshots_freeing", "Deleted snapshots not yet freed", facts.snapshots.freeing)
-    return [counts, ages, held, freeing]
+    losses = facts.snapshots.losses
+    evicted = [
+        GaugeMetricFamily(
+            f"dfs_history_evicted_{unit}", f"History under a day old deleted to free space, in {unit}", value
+        )
+        for unit, value in (
+            ("bytes", sum(one.size_bytes for one in losses)),
+            ("files", sum(one.files for one in losses)),
+            ("snapshots", sum(one.snapshots for one in losses)),
+        )
+    ]
+    return [counts, ages, held, freeing, *evicted]
 
 
 def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
@@ -64,6 +75,8 @@ def project_metrics(projects: Sequence[ProjectBody]) -> list[GaugeMetricFamily]:
     for name, text, field in (
         ("bytes", "Bytes of file data in a project", "bytes"),
         ("files", "Inodes in a project, including directories", "files"),
+        ("history_bytes", "Data that only a project's versions and snapshots hold", "history_bytes"),
+        ("charged_bytes", "The part of a project's history that counts towards its quota", "charged_bytes"),
         ("quota_bytes", "A project's limit on bytes", "max_bytes"),
         ("quota_files", "A project's limit on inodes", "max_files"),
     ):

@@ -51,6 +51,7 @@ def assess(facts: Facts) -> ClusterHealthBody:
             _quotas,
             _clocks,
             _schedules,
+            _history,
         )
         if is_serving
         else (_outage, _admission)
@@ -283,6 +284,7 @@ def _space(facts: Facts) -> _Findings:
             "Delete files or enlarge the disk. With replication `all` the smallest disk bounds full replication; to "
             "use larger disks fully, set DFS_REPLICATION to a number such as 2 on the namenode."
         )
+    action += _history_advice(facts)
     if full := [node for node in alive if node.full]:
         yield FindingBody(
             "datanodes_full",
@@ -467,7 +469,7 @@ def _quotas(facts: Facts) -> _Findings:
 
 
 def _quota_percent(project: ProjectBody) -> int:
-    limits = (project.bytes, project.max_bytes), (project.files, project.max_files)
+    limits = (project.bytes + project.charged_bytes, project.max_bytes), (project.files, project.max_files)
     return max((100 * used // limit for used, limit in limits if limit), default=0)
 
 
@@ -492,6 +494,34 @@ def _schedules(facts: Facts) -> _Findings:
             "Recent changes are in no scheduled snapshot. The existing snapshots are kept.",
             "See `dfs snapshot schedule`. If a directory was removed, set its schedule again or remove it.",
         )
+
+
+def _history(facts: Facts) -> _Findings:
+    if not (losses := facts.snapshots.losses):
+        return
+    places = ((one, f"in {one.path}" if one.path else "outside projects") for one in losses if one.files)
+    parts = [f"{_count(one.files, 'file')} {where} ({one.size_bytes >> 20} MiB)" for one, where in places]
+    if snapshots := sum(one.snapshots for one in losses):
+        parts.insert(0, _count(snapshots, "automatic snapshot"))
+    yield FindingBody(
+        "history_evicted",
+        DEGRADED,
+        f"History that was less than a day old was deleted to free space: {_names(parts)}.",
+        "Those deletes and overwrites cannot be undone. Live files, named and scheduled snapshots are not affected.",
+        "Check that nothing is overwriting files by mistake; `dfs df` shows who holds history. Otherwise add space. "
+        "This finding ends when that history would have been a day old.",
+    )
+
+
+def _history_advice(facts: Facts) -> str:
+    """Return a sentence that says which snapshots take space, or nothing."""
+    holders = sorted((one for one in facts.projects if one.kept_bytes >> 20), key=lambda one: -one.kept_bytes)
+    if not holders:
+        return (
+            " `dfs snapshot ls` shows what deleting each snapshot would free." if facts.cluster.snapshot_bytes else ""
+        )
+    names = _names([f"{one.path} ({one.kept_bytes >> 20} MiB)" for one in holders])
+    return f" Named and scheduled snapshots hold old data of {names}: delete some, see `dfs snapshot ls`."
 
 
 def _skew(skew: Skew) -> str:

@@ -15,7 +15,7 @@ from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import ReadTxn
 
-EVICTED: Final = "its data was deleted from this automatic snapshot to free space; `dfs history` lists what is left"
+EVICTED: Final = "its data was deleted from history to free space; `dfs history` lists what is left"
 
 
 class Past:

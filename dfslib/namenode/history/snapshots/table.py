@@ -161,7 +161,9 @@ def current_path(txn: ReadTxn, snapshot: Snapshot) -> bytes:
     return snapshot.path if found is None else found or b"/"
 
 
-def take(txn: Txn, directory: Attr, name: bytes, kind: Kind, now_ns: int, expires_ns: int = 0) -> Snapshot:
+def take(
+    txn: Txn, directory: Attr, name: bytes, kind: Kind, now_ns: int, expires_ns: int = 0, *, is_charged: bool = False
+) -> Snapshot:
     """Take a snapshot of a live directory as it was when the transaction began. Raises NoSpace if there are too many.
 
     Call this before the transaction changes the tree.
@@ -174,7 +176,9 @@ def take(txn: Txn, directory: Attr, name: bytes, kind: Kind, now_ns: int, expire
         generation += 1
     project = directory.project if directory.project and is_complete(txn, directory.project) else WHOLE_TREE
     path, last_inode = path_of(txn, directory.ino) or b"/", records.last_inode(txn)
-    snapshot = Snapshot(generation, name, kind, directory.ino, path, project, last_inode, now_ns, expires_ns)
+    snapshot = Snapshot(
+        generation, name, kind, directory.ino, path, project, last_inode, now_ns, expires_ns, is_charged=is_charged
+    )
     put(txn, snapshot)
     txn.put(keys.snapshot_name(name, snapshot.slot), b"")
     put_head(txn, replace(head, generation=generation, taken_ns=now_ns, snapshots=head.snapshots + 1))

@@ -19,8 +19,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from dfslib.errors import Evicted
 from dfslib.model import INODES_END, ROOT, SNAPSHOTS, Attr, BlockId, FileType, InodeId
 from dfslib.namenode.history.snapshots import numbers
+from dfslib.namenode.history.snapshots.past import EVICTED
 from dfslib.namenode.history.snapshots.removed import RemovedTree
 from dfslib.namenode.history.snapshots.shown import is_no_more_open
 from dfslib.tree import keys, records, versions
@@ -114,6 +116,7 @@ class VersionView:
             found = (tree := self._tree(version, level)) and tree.find(version, name)
             return self._dentry(found, level + 1) if found else None
         if attr.type is FileType.FILE and kind != keys.NAMES:
+            self._require_data(version, kind)
             return self._txn.get(numbers.owned_by(version.attr.ino, key))
         return next((value for _, value in self.scan(key, key + b"\0")), None)
 
@@ -127,6 +130,7 @@ class VersionView:
         if kind == keys.NAMES and level < _ABOVE:
             found = iter(sorted((keys.name(number, *place), b"") for place in self._names(version, level)))
         elif attr.type is FileType.FILE:
+            self._require_data(version, kind)
             file, whole = version.attr.ino, prefix_end(start[: keys.OWNER_END])
             last = numbers.owned_by(file, end) if end < whole else prefix_end(kind + file.to_bytes(8, "big"))
             stored = self._txn.scan(numbers.owned_by(file, start), last)
@@ -147,6 +151,10 @@ class VersionView:
         if (attr := self.attr(number)) is not None and attr.type is FileType.FILE:
             for _, at in records.scan_references(self._txn, block, self._parts(number)[1].attr.ino):
                 yield keys.reference(block, number, at), b""
+
+    def _require_data(self, version: Version, kind: bytes) -> None:
+        if kind in (keys.CHUNKS, keys.PAGE_LISTS) and versions.has_lost_data(self._txn, version):
+            raise Evicted(EVICTED)
 
     def _names(self, version: Version, level: int) -> Iterator[tuple[InodeId, bytes]]:
         """Yield the place of a version, and those of its file's other hard links in the same tree."""

@@ -36,7 +36,11 @@ _REFERRER: Final = slice(keys.OWNER_END, keys.OWNER_END + 1)
 def is_evicted(txn: ReadTxn, number: InodeId) -> bool:
     """Return whether a number belongs to a file in `.snapshots` whose data was deleted to free space."""
     slot, _, ino = numbers.split(number)
-    snapshot = table.find_in_slot(txn, slot) if slot and is_in_snapshot(number) else None
+    if not is_in_snapshot(number):
+        return False
+    if not slot:
+        return (version := versions.find(txn, ino)) is not None and versions.has_lost_data(txn, version)
+    snapshot = table.find_in_slot(txn, slot)
     return snapshot is not None and Past(txn, snapshot).is_evicted(ino)
 
 

@@ -1,1 +1,1 @@
-"""Deletes automatic snapshots when the datanodes or the namenode run out of space."""
+"""The space of history: who holds it, what counts towards quotas, and what gives way when disks fill up."""

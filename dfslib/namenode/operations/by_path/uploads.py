@@ -18,9 +18,9 @@ from dfslib.namenode.operations.by_path.literal import absolute
 from dfslib.namenode.operations.by_path.multipart import find_upload
 from dfslib.namenode.operations.by_path.object_access import acl_of_write
 from dfslib.tree import content, projects, records
-from dfslib.tree.operations.operation import Done
+from dfslib.tree.operations.operation import Done, unrestricted
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-from dfslib.tree.uploads import UPLOADS_MAX, Upload, begin_upload, end_upload
+from dfslib.tree.uploads import UPLOADS_MAX, Target, Upload, begin_upload, end_upload, set_target, unused_allowance
 from dfslib.wire.objects import PART_BYTES_MAX, Multipart, Part
 
 _MULTIPART_MAX: Final = UPLOADS_MAX * 4 // 5
@@ -30,18 +30,22 @@ _MULTIPART_MAX: Final = UPLOADS_MAX * 4 // 5
 class BeginUpload(PathOperation, frozen=True):
     """Start an upload, without changing the file at `place`. With `settings`, it is an S3 multipart upload.
 
-    If `replication` is None, the upload inherits it from that file or its directory.
+    If `replication` is None, the upload inherits it from that file or its directory. One that `is_appended` will
+    not replace that file.
     """
 
     digest: bytes
     replication: int | None = None
     parents: bool = False
     settings: Multipart | None = None
+    is_appended: bool = False
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         found = Put(self.place, parents=self.parents, replication=self.replication).check(txn)
         limit = UPLOADS_MAX if self.settings is None else _MULTIPART_MAX
         attr = begin_upload(txn, self.digest, found.replication, now_ns, found.project, limit)
+        is_piece = self.settings is None and self.place.target.bucket is not None
+        set_target(txn, attr, Target(found.path, not self.is_appended, is_piece))
         if self.settings is not None:
             multipart.put_multipart(txn, attr.ino, self.place, self.digest, self.settings)
         return Done(attr, created=True)
@@ -60,6 +64,7 @@ class WritePart(Store, frozen=True, kw_only=True):
             replaced = max(0, min(file.allocated, file.size - self.offset))  # the part may be a retry
         else:
             replaced = multipart.size_of_part(txn, file.ino, self.part.number)
+        replaced += unused_allowance(unrestricted(txn), file)
         first, _ = content.read_some(txn, file.ino, 0, file.size, 1)
         home = next(iter(records.used_block(txn, first[0].block).nodes), None) if first else None
         path = b"/" + b"/".join(absolute(txn, self.place.target))

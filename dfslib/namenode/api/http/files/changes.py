@@ -178,11 +178,15 @@ class ChangeRoutes:
             parents=params.flag("parents"),
             replication=params.replication("replication"),
         )
-        if params.flag("append"):
+        is_appended = params.flag("append")
+        if is_appended:
             path.stat()
-        await self._files.admit(put, params.number("size", 0, FILE_SIZE_MAX) or 0, context, is_staged=True)
+        change = Append(ByPath(path.target, followed)) if is_appended else put
+        await self._files.admit(change, params.number("size", 0, FILE_SIZE_MAX) or 0, context, is_staged=True)
         secret = self._files.uploads.new_secret()
-        begin = BeginUpload(put.place, digest_of(secret, path.target), put.replication, put.parents)
+        begin = BeginUpload(
+            put.place, digest_of(secret, path.target), put.replication, put.parents, is_appended=is_appended
+        )
         attr = (await self._files.run(begin, Context(who=path.who))).attr
         assert attr is not None
         return answer_json(UploadBody(format_id(attr.ino, secret), IDLE_S), 201)

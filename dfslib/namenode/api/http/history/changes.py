@@ -12,13 +12,14 @@ import msgspec
 from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotPermitted, QuotaExceeded, Stale
-from dfslib.model import InodeId
+from dfslib.model import InodeId, Rights
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
 from dfslib.namenode.api.http.history.versions import Reap, Version, Versions, by_names
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
 from dfslib.namenode.history.snapshots import purging, rollbacks, table
 from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.restoring import Position, Stage
+from dfslib.namenode.history.space.charges import Charges
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
@@ -83,11 +84,14 @@ class _Purge(msgspec.Struct):
 
 
 class HistoryChangeRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, reap: Reap, clock: Clock) -> None:
+    def __init__(
+        self, engine: MetadataEngine, paths: Paths, service: Service, reap: Reap, charges: Charges, clock: Clock
+    ) -> None:
         self._reap = reap
         self._engine = engine
         self._paths = paths
         self._service = service
+        self._charges = charges
         self._clock = clock
         self._purges: dict[bytes, tuple[float, _Purge]] = {}
         """The unfinished purges by path, each with the time at which its last request ended."""
@@ -166,6 +170,8 @@ class HistoryChangeRoutes:
         if versions.live is None:
             return None
         self._engine.read(partial(_require_unused, context.who, versions.live.ino))  # or the snapshot is in vain
+        if context.who.rights is not Rights.ADMIN:
+            await self._charges.before_snapshot(versions.live.project)
         generation = self._engine.read(table.get_head).generation + 1
         name = b"%b-%d" % (dated_name(BEFORE_ROLLBACK, self._service.now_ns()), generation)
         take = TakeSnapshot(by_names(versions.names), name, WEEK_NS, context.who)  # as long as automatic ones
@@ -182,6 +188,7 @@ class HistoryChangeRoutes:
         until_s = self._clock.monotonic_s() + _REQUEST_S
         restored = kept = removed = 0
         missing: list[str] = []
+        context = msgspec.structs.replace(context, is_restore=True)
         if token is None and source.snapshot is not None:
             token = _Token(source.snapshot.generation, None, Stage.NORMAL)
         token = token or _Token(0, None, Stage.NORMAL, source.label)

@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import AccessDenied, InvalidArgument, NotADirectory, NotFound
-from dfslib.model import ROOT, Attr, InodeId
+from dfslib.errors import AccessDenied, Exported, InvalidArgument, NotADirectory, NotFound
+from dfslib.model import ROOT, Attr, InodeId, Rights
 from dfslib.namenode.api.http.files.parsing import identity_of, open_path
 from dfslib.namenode.api.http.history.versions import Versions, by_names
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.shown import Shown
 from dfslib.namenode.history.snapshots.table import Snapshot
+from dfslib.namenode.history.space.charges import Charges
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.queries import FindUsable
@@ -69,12 +71,15 @@ def context_of(request: web.Request, path: ClientPath, params: Params) -> Contex
 
 
 class SnapshotRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths, service: Service, sizes: Sizes, lock_max_s: float) -> None:
+    def __init__(
+        self, engine: MetadataEngine, paths: Paths, service: Service, sizes: Sizes, charges: Charges, lock_max_s: float
+    ) -> None:
         self._lock_max_s = lock_max_s
         self._engine = engine
         self._paths = paths
         self._service = service
         self._sizes = sizes
+        self._charges = charges
 
     def routes(self) -> list[web.RouteDef]:
         path = routes.SNAPSHOTS + r"{path:(?:/[\s\S]*)?}"
@@ -96,6 +101,9 @@ class SnapshotRoutes:
         check_snapshot_name(name)
         await self._finish_deletes()
         with naming(path.target.text):
+            if path.who.rights is not Rights.ADMIN:
+                with suppress(NotFound, NotADirectory, Exported):  # the operation reports that
+                    await self._charges.before_snapshot(path.stat().project)
             take = TakeSnapshot(ByPath(path.target, followed), name, ttl_s * 10**9, path.who, lock_ns)
             directory = (await self._service.run(take, context_of(request, path, params))).done.attr
             assert directory is not None
@@ -130,6 +138,7 @@ class SnapshotRoutes:
             await self._service.run(
                 DeleteSnapshot(path.target, params.required("name")), context_of(request, path, params)
             )
+        await self._charges.refresh()
         await self._paths.until_snapshots_expire()
         return web.Response(status=204)
 

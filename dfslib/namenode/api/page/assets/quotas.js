@@ -22,9 +22,9 @@ function usage(what, used, limit, format, unit = "") {
   return element("span", { className: "usage" }, bar, `${format(used)} of ${format(limit)}${unit}`);
 }
 
-function stateBadge({ state, bytes, files, max_bytes: maxBytes, max_files: maxFiles }) {
+function stateBadge({ state, bytes, charged_bytes: charged, files, max_bytes: maxBytes, max_files: maxFiles }) {
   if (STATES[state]) return badge(STATES[state]);
-  const share = Math.max(bytes / (maxBytes ?? Infinity), files / (maxFiles ?? Infinity));
+  const share = Math.max((bytes + charged) / (maxBytes ?? Infinity), files / (maxFiles ?? Infinity));
   return share >= 1 ? badge("Full", "bad") : share >= NEARLY_FULL && badge("Nearly full", "warn");
 }
 
@@ -43,7 +43,7 @@ function setQuota(path, project, signal) {
     if (!project && !space.value && !files.value) throw new Error("Enter at least one limit.");
     const query = `max_bytes=${bytes}&max_files=${files.value ? Number(files.value) : "none"}`;
     const set = await ask("PUT", urlOf("quotas", path ?? typed(folder.value.trim()), query));
-    const isOver = set.bytes > (set.max_bytes ?? Infinity) || set.files > (set.max_files ?? Infinity);
+    const isOver = set.bytes + set.charged_bytes > (set.max_bytes ?? Infinity) || set.files > (set.max_files ?? Infinity);
     say(`Set the quota of ${shownPath(pathOf(set))}.${isOver ? " It already uses more, so nothing can be added to it." : ""}`);
   }
 
@@ -52,7 +52,7 @@ function setQuota(path, project, signal) {
     element("div", { className: "with-unit" }, labelled("Space", space), unit),
     labelled("Files and folders", files),
     element("p", { className: "faint" }, project
-      ? `It uses ${size(project.bytes)} in ${counted(project.files, "item")}. Snapshots and replicas do not count.`
+      ? `It uses ${size(project.bytes)} in ${counted(project.files, "item")}. Replicas do not count, nor do snapshots that an admin took.`
       : "The folder becomes a project. Files then cannot be moved into or out of it, only copied."));
 }
 
@@ -76,7 +76,7 @@ export function showProjects(card, signal) {
   const load = async (loading) => ({ items: (await ask("GET", "projects/", { signal: loading })).projects });
   const cells = (project) => [
     element("span", { className: "name" }, element("a", { href: viewOf(pathOf(project)) }, text(project)), stateBadge(project)),
-    usage(`Space used by ${text(project)}`, project.bytes, project.max_bytes, size),
+    usage(`Space used by ${text(project)}`, project.bytes + project.charged_bytes, project.max_bytes, size),
     usage(`Files in ${text(project)}`, project.files, project.max_files, count),
     isAdmin && project.state !== "removing" ? rowActions(
       rowButton("Set quota", text(project), thenReload(() => setQuota(pathOf(project), project, signal))),
@@ -129,7 +129,7 @@ export class FolderQuota {
     const project = this.#project;
     const parts = project ? [
       element("span", { className: "name" }, `Project ${shownPath(pathOf(project))}`),
-      usage("Space used", project.bytes, project.max_bytes, size),
+      usage("Space used", project.bytes + project.charged_bytes, project.max_bytes, size),
       project.max_files !== null && usage("Files", project.files, project.max_files, count, " files"),
       stateBadge(project),
     ] : [];

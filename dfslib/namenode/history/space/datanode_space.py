@@ -1,8 +1,8 @@
-"""Deletes automatic snapshots when the datanodes run out of space.
+"""Evicts history when the datanodes run out of space, in the order of usage.py.
 
-It starts while there is still headroom, because the space of a deleted snapshot takes several seconds to arrive. What
+It starts while there is still headroom, because the space of an evicted file takes several seconds to arrive. What
 counts is the space that files can take (capacity.py), and that of a single disk only if new blocks would lose a
-replica without it. Space that is being freed is counted first, and a snapshot is deleted only if it holds blocks that
+replica without it. Space that is being freed is counted first, and a file is evicted only if it holds blocks that
 would then be freed. Space that needs compaction counts only if the bytes to move fit somewhere.
 """
 
@@ -12,68 +12,61 @@ import asyncio
 import logging
 from bisect import bisect_left
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache, partial, reduce
 from itertools import accumulate, islice
 from operator import or_
 from typing import Final, NamedTuple
 
-from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, NodeId
+from dfslib.model import REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, InodeId, NodeId
 from dfslib.namenode.blocks.capacity import Space, storable
 from dfslib.namenode.blocks.context import BlockContext
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.namenode.cluster.membership.registry import Datanode
 from dfslib.namenode.history.snapshots import freeing, table
-from dfslib.namenode.history.snapshots.measuring import Meter, Usage
+from dfslib.namenode.history.space.evicting import evict_all
+from dfslib.namenode.history.space.meter import Meter
+from dfslib.namenode.history.space.usage import Candidate, Usage
 from dfslib.runtime.logs import event
 from dfslib.tree import keys, records, stripes
-from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.tree.lookup import path_of
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
-log = logging.getLogger("dfs.snapshots")
+log = logging.getLogger("dfs.history")
 
 _HEADROOM_SHARE: Final = 10
 _HEADROOM_BYTES: Final = 32 << 30
 """The headroom is a tenth of the space, up to this much: what a writer at 3 GB/s takes until freed space arrives."""
 _FREE_SHARE: Final = 0.8
-"""Nothing is deleted ahead of need while this share of the space that counts as free is really free. So a cluster that
+"""Nothing is evicted ahead of need while this share of the space that counts as free is really free. So a cluster that
 is nearly full of live files keeps a small history.
 """
 _REPORTED_S: Final = 4.0
 """A heartbeat reports the space of a collected block within this time."""
 _ARRIVED_S: Final = 60.0
-"""The space of a deleted snapshot is expected for this long."""
+"""The space of an evicted file is expected for this long."""
 _BLOCKS_COUNTED: Final = 20_000
-_RELAXED: Final = 0.02, 5.0
-_SHORT: Final = 0.1, 0.0
-_AWAITED: Final = 0.5, 0.0
-"""The seconds of measuring per round, and the age at which a result is renewed: with enough space, with too little,
-and while writes wait.
-"""
+_EVICTED_MAX: Final = 2000
+"""Candidates evicted per round: about a second of commits."""
+_LOGGED_MAX: Final = 10
+_RELAXED_S: Final = 0.02
+_SHORT_S: Final = 0.1
+_AWAITED_S: Final = 0.5
+"""The time for measuring per round: with enough space, with too little, and while writes wait."""
 
-_Gains = Mapping[frozenset[int], Counter[NodeId]]
 _storable: Final = lru_cache(maxsize=8)(storable)
 
 
 class _Holdings(NamedTuple):
-    """The space that each set of the existing automatic snapshots holds, the sum, and the space needed to free it."""
+    """The space that evicting all history would free now, and the space that compaction needs for that."""
 
-    gains: _Gains
     total: Counter[NodeId]
+    can_compact: bool = False
     compaction_bytes: int = 0
 
 
-class _Summary(NamedTuple):
-    """A measurement restricted to `automatic`. An unfinished `usage` grows, which `held_bytes` reveals."""
-
-    usage: Usage
-    held_bytes: int
-    automatic: frozenset[int]
-    with_compaction: _Holdings
-    without_compaction: _Holdings
-
-
 class _LowDisk(NamedTuple):
-    """A file system that history has nearly filled. Deleting snapshots would free the `lacking_bytes` of its headroom.
+    """A file system that history has nearly filled. Evicting it would free the `lacking_bytes` of its headroom.
 
     If it `is_too_small` for the live data that it should hold, repair would only fill it again.
     """
@@ -86,39 +79,50 @@ class _LowDisk(NamedTuple):
         return sum(sizes[node] for node in self.nodes)
 
 
-class SnapshotSpace:
+class _Need(NamedTuple):
+    """A reason to evict: `space`, given the datanodes' gains, must reach `size_bytes` or this `share` of its maximum.
+
+    If there is a `disk`, only files with blocks on it help.
+    """
+
+    reason: str
+    space: Callable[[Counter[NodeId]], int]
+    size_bytes: int
+    share: float = 1.0
+    disk: _LowDisk | None = None
+
+
+class DatanodeSpace:
     def __init__(self, context: BlockContext, writer: BlockWriter, meter: Meter) -> None:
         self._engine = context.engine
         self._registry = context.registry
         self._deletions = context.deletions
-        self._monotonic = context.clock.monotonic_s
+        self._wall_ns, self._monotonic = context.clock
         self._writer = writer
         self._held = writer.held
+        self._held.may_exist = self._may_exist
         self._meter = meter
-        self._automatic: tuple[table.Head | None, frozenset[int]] = None, frozenset()
-        self._summary: _Summary | None = None
         self._dropped_s = float("-inf")
         self._coming: deque[tuple[float, Counter[NodeId]]] = deque()
         """Recent counts of the space that garbage collection and compaction will free, with their times."""
 
     async def run_once(self) -> None:
-        """Update the figures of `HeldSpace`, and delete snapshots if space is short."""
+        """Update the figures of `HeldSpace`, and evict files if space is short."""
         held = self._held
-        has_data = bool(self._engine.read(table.get_head).held_bytes)
-        is_short = has_data and self._available(Counter()) < self._headroom()
-        await self._meter.advance(*(_AWAITED if held.demands else _SHORT if is_short else _RELAXED))
-        usage, as_of_s, automatic = self._meter.usage, self._meter.as_of_s, self._read_automatic()
-        if self._deletions.held:
-            automatic = frozenset()
-        gains, total, compaction_bytes = self._holdings(usage, automatic)
+        is_short = self._may_exist() and self._available(Counter()) < self._headroom()
+        for_s = _AWAITED_S if held.demands else _SHORT_S if is_short else _RELAXED_S
+        await self._meter.advance(for_s, is_needed=is_short or bool(held.demands))
+        usage, as_of_s = self._meter.usage, self._meter.as_of_s
+        total, can_compact, compaction_bytes = self._holdings(usage)
         is_short = is_short and self._available(Counter()) < _FREE_SHARE * self._available(total)
         is_arriving = self._monotonic() - self._dropped_s < _ARRIVED_S
-        low = self._low_disks(total) if gains else []
+        low = self._low_disks(total) if total else []
         helped = [disk for disk in low if not disk.is_too_small]
-        is_needed = bool(gains) and (is_short or bool(held.demands) or bool(helped))
+        is_needed = bool(total) and (is_short or bool(held.demands) or bool(helped))
         is_freeing = self._engine.read(freeing.has_work)
         coming, lately = await self._count_coming(is_freeing) if is_needed or is_arriving else (Counter(), Counter())
-        held.snapshot_bytes, held.may_exist, held.as_of_s = usage.held_bytes, has_data and bool(automatic), as_of_s
+        held.snapshot_bytes, held.kept_bytes = usage.held_bytes, usage.kept.total()
+        held.as_of_s = as_of_s
         held.reclaimable = reclaimable = self._by_pool(total + coming if is_arriving else total)
         for node in (node for disk in low if disk.is_too_small for node in disk.nodes):
             reclaimable.pop(node, None)  # its history stays, so the cluster's health must report it as full
@@ -127,25 +131,18 @@ class SnapshotSpace:
         if is_needed:
             self._registry.out_of_space_s = self._monotonic()  # garbage is then collected without the delay
             if not is_freeing:
-                await self._drop(gains, lately, helped)
+                await self._evict(lately, helped, can_compact=can_compact)
 
-    def _holdings(self, usage: Usage, automatic: frozenset[int]) -> _Holdings:
-        """Return what deleting automatic snapshots can free now. There may be thousands of sets, so sums are cached."""
-        last = self._summary
-        if not (last and last.usage is usage and last.held_bytes == usage.held_bytes and last.automatic == automatic):
-            found = _restricted(usage.gains, automatic), _restricted(usage.whole_gains, automatic)
-            last = self._summary = _Summary(usage, usage.held_bytes, automatic, *found)
-        room = self._writer.movable_bytes(self._by_pool(last.without_compaction.total))
-        if usage.moved_max_bytes > room:
-            return last.without_compaction
-        needs_it = last.with_compaction.total != last.without_compaction.total
-        return last.with_compaction._replace(compaction_bytes=usage.moved_max_bytes if needs_it else 0)
+    def _may_exist(self) -> bool:
+        return not self._deletions.held and self._engine.read(_has_history)
 
-    def _read_automatic(self) -> frozenset[int]:
-        if (head := self._engine.read(table.get_head)) != self._automatic[0]:
-            snapshots = self._engine.read(table.read_all)
-            self._automatic = head, frozenset(one.generation for one in snapshots if one.is_automatic)
-        return self._automatic[1]
+    def _holdings(self, usage: Usage) -> _Holdings:
+        if self._deletions.held:
+            return _Holdings(Counter())
+        total, whole = +usage.gain.total, +usage.gain.whole
+        if total == whole or usage.moved_max_bytes > self._writer.movable_bytes(self._by_pool(whole)):
+            return _Holdings(whole)
+        return _Holdings(total, True, usage.moved_max_bytes)
 
     def _headroom(self) -> int:
         total = self._available(Counter({node.id: node.used for node in self._alive()}))
@@ -215,41 +212,48 @@ class SnapshotSpace:
             self._coming.popleft()
         return coming, reduce(or_, (sizes for _, sizes in self._coming))
 
-    async def _drop(self, gains: _Gains, coming: Counter[NodeId], low: Sequence[_LowDisk]) -> None:
-        """Delete the oldest snapshots that hold space, as many as the headroom, waiting writes or `low` disks need."""
-        order = sorted(gains, key=lambda generations: (max(generations), len(generations)))
-        extras = list(accumulate((gains[generations] for generations in order), initial=coming))
+    async def _evict(self, coming: Counter[NodeId], low: Sequence[_LowDisk], *, can_compact: bool) -> None:
+        """Evict as many files as the headroom, waiting writes or `low` disks need."""
+        most = coming + self._meter.usage.gain.of(can_compact=can_compact)
+        needs = [_Need("the datanodes are nearly full", self._available, self._headroom(), _FREE_SHARE)]
+        for where, size in self._awaited().items():
+            needs.insert(0, _Need("writes are waiting for space", partial(self._room, *where), size))
+        needs += [
+            _Need(f"the disk of datanode {disk.nodes[0]} is nearly full", disk.share_of, disk.lacking_bytes, disk=disk)
+            for disk in low
+        ]
+        for reason, space, size, share, disk in needs:
+            if space(coming) >= (wanted := min(size, share * space(most))):
+                continue
+            gains = ((one, one.gain.of(can_compact=can_compact)) for one in self._meter.candidates())
+            useful = ((one, gain) for one, gain in gains if (disk.share_of(gain) if disk else gain.total()))
+            if order := list(islice(useful, _EVICTED_MAX)):
+                extras = list(accumulate((gain for _, gain in order), initial=coming))
+                count = min(len(order), bisect_left(extras, wanted, key=space))
+                await self._evict_now([one for one, _ in order[:count]], reason)
+                return
 
-        def count_for(space: Callable[[Counter[NodeId]], int], wanted: int, share: float = 1.0) -> int:
-            return min(len(order), bisect_left(extras, min(wanted, share * space(extras[-1])), key=space))
-
-        for_writes = [count_for(partial(self._room, *where), size) for where, size in self._awaited().items()]
-        count = max([count_for(self._available, self._headroom(), _FREE_SHARE), *for_writes])
-        reason = "writes are waiting for space" if count in for_writes else "the datanodes are nearly full"
-        if not count and (disk := next((one for one in low if one.share_of(coming) < one.lacking_bytes), None)):
-            order = [generations for generations in order if disk.share_of(gains[generations])]
-            extras = list(accumulate((gains[generations] for generations in order), initial=coming))
-            count = count_for(disk.share_of, disk.lacking_bytes)
-            reason = f"the disk of datanode {disk.nodes[0]} is nearly full"
-        if not count:
-            return
-        available = self._available(Counter())
-        dropped = await self._engine.transact(partial(_remove_all, frozenset().union(*order[:count])))
+    async def _evict_now(self, chosen: Sequence[Candidate], reason: str) -> None:
+        files = list(dict.fromkeys(ino for one in chosen for ino in sorted(one.files)))
+        available, size = self._available(Counter()), sum(one.size for one in chosen)
+        await evict_all(self._engine, files, self._wall_ns())
+        self._meter.forget(chosen)
         self._dropped_s = self._monotonic()
-        self._coming.append((self._dropped_s, extras[count]))
-        freed = self._available(extras[count]) - self._available(coming)
-        names = ",".join(one.name.decode() for one in dropped)
-        log.warning(event("automatic snapshots deleted", reason=reason, available=available, freed=freed, names=names))
+        await self._count_coming(is_freeing=False)  # small files free nothing until half of their block is unused
+        paths = self._engine.read(partial(_paths_of, {one.project for one in chosen}))
+        log.warning(
+            event("history evicted", reason=reason, available=available, bytes=size, files=len(files), projects=paths)
+        )
 
 
-def _restricted(gains: _Gains, automatic: frozenset[int]) -> _Holdings:
-    found: dict[frozenset[int], Counter[NodeId]] = {}
-    total: Counter[NodeId] = Counter()
-    for generations, gain in gains.items():
-        if left := generations & automatic:
-            found.setdefault(left, Counter()).update(gain)
-            total.update(gain)
-    return _Holdings(found, total)
+def _has_history(txn: ReadTxn) -> bool:
+    """Return whether history may hold data. Versions count before they are sealed."""
+    return bool(table.get_head(txn).held_bytes) or any(txn.scan(keys.VERSION_IDS, prefix_end(keys.VERSION_IDS)))
+
+
+def _paths_of(projects: Collection[InodeId], txn: ReadTxn) -> str:
+    found = ((project and path_of(txn, project)) or b"/" for project in sorted(projects)[:_LOGGED_MAX])
+    return b",".join(found).decode("utf-8", "replace")
 
 
 def _unused(downloading: Collection[int], room: int, txn: ReadTxn) -> Counter[NodeId]:
@@ -264,10 +268,3 @@ def _unused(downloading: Collection[int], room: int, txn: ReadTxn) -> Counter[No
                 sizes.update(dict.fromkeys(record.nodes, max(0, record.size - record.live)))
                 can_compact |= 0 < record.live <= room
     return found[keys.GARBAGE] + found[keys.SPARSE] if can_compact else found[keys.GARBAGE]
-
-
-def _remove_all(generations: Collection[int], txn: Txn) -> list[table.Snapshot]:
-    found = [one for one in table.read_all(txn) if one.generation in generations]
-    for one in found:
-        table.remove(txn, one.generation)
-    return found
