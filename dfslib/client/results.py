@@ -474,6 +474,8 @@ class Version(Result, frozen=True):
     info: FileInfo
     removal: Removal | None = None
     contents: Contents | None = None
+    may_be_older: bool = False
+    """In the result of `deleted`: what the path had last is not kept, or not known to be this."""
 
     def as_json(self) -> dict[str, Any]:
         return super().as_json() | {"info": self.info.as_json()}

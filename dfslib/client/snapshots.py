@@ -186,8 +186,7 @@ class Snapshots:
                 try:
                     target = None if to is None else remote_paths.join(to, _below(top, version.path))
                     done = self._restore(version.path, version.snapshot, None, target, force)
-                    is_as_deleted = version.removal is not None and version.removal.reason == "deleted"
-                    results.append(replace(done, may_be_older=not is_as_deleted))
+                    results.append(replace(done, may_be_older=version.may_be_older))
                 except OSError as error:
                     on_error(error)
             if (after := deleted.after) is None:
@@ -264,7 +263,7 @@ def _version_of(body: VersionBody) -> Version:
     removal = None if body.removal is None else Removal(**asdict(body.removal))
     contents = None if body.contents is None else Contents(**asdict(body.contents))
     path, info = _path(body.path, body.path_bytes), info_of_body(body.attr)
-    return Version(path, body.snapshot, body.snapshot_ns, source, info, removal, contents)
+    return Version(path, body.snapshot, body.snapshot_ns, source, info, removal, contents, body.may_be_older)
 
 
 def _total(results: list[Restored]) -> Restored:

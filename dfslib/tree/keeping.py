@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.model import ROOT, Attr, FileType, InodeId
-from dfslib.tree import content, keys, records, versions
+from dfslib.tree import content, keys, projects, records, versions
 from dfslib.tree.descriptions import carry_description
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.versions import Ancestor, Author, Reason, Version
@@ -145,7 +145,9 @@ def _add(txn: Txn, version: Version, is_thinned: bool) -> None:
         if last.attr.btime_ns == born_ns:  # a replacement inherits the birth time, and a truncation keeps it
             born_ns = last.time_ns
     if attr.type is not FileType.FILE:
-        version = replace(version, time_ns=time_ns, rank=versions.NO_DATA, xattrs=tuple(_scan_xattrs(txn, attr.ino)))
+        quota = projects.limits_of(txn, attr.ino) if attr.project == attr.ino else None
+        xattrs = tuple(_scan_xattrs(txn, attr.ino))
+        version = replace(version, time_ns=time_ns, rank=versions.NO_DATA, xattrs=xattrs, quota=quota)
     else:
         version = replace(version, time_ns=time_ns, rank=(max(0, time_ns - born_ns) // 10**9).bit_length())
     if attr.nlink > 1 and attr.type is not FileType.DIRECTORY:

@@ -126,6 +126,13 @@ def find_phase(txn: ReadTxn, project: InodeId) -> Phase | None:
     return None if data is None else _decode_phase(data)
 
 
+def limits_of(txn: ReadTxn, directory: InodeId) -> Limits | None:
+    """Return the quota that a restored copy of a directory would get, or None if it is no project."""
+    if (record := find_project(txn, directory)) is None or find_phase(txn, directory) is Phase.REMOVING:
+        return None
+    return record.postponed or Limits(record.max_bytes, record.max_files)
+
+
 def first_changing(txn: ReadTxn, after: int = 0) -> InodeId | None:
     """Return the changing project with the lowest id above `after`, or None."""
     found = next(txn.scan(keys.phase(InodeId(after + 1)), prefix_end(keys.CHANGING)), None)

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.tree import content, extents, keys, records
+from dfslib.tree.projects import Limits
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, Txn, prefix_end
 
 NO_DATA: Final = 255
@@ -77,6 +78,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `xattrs` are the extended attributes of an inode that is not a regular file.
     `is_recursive` is set if it was removed by a recursive delete of a directory that was not empty.
     `is_evicted` is set if the file's data was deleted to free space. The version stays, so that a restore can name it.
+    `quota` is set for the directory of a project.
     """
 
     id: InodeId
@@ -91,6 +93,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     xattrs: tuple[tuple[bytes, bytes], ...] = ()
     is_recursive: bool = False
     is_evicted: bool = False
+    quota: Limits | None = None
 
     @property
     def parent(self) -> InodeId:

@@ -91,6 +91,8 @@ class VersionBody(msgspec.Struct, frozen=True, kw_only=True):
     attr: AttrBody
     removal: RemovalBody | None = None
     contents: ContentsBody | None = None
+    may_be_older: bool = False
+    """In a list of deleted entries: what the path had last is not kept, or not known to be this."""
 
 
 class VersionsBody(msgspec.Struct, frozen=True):

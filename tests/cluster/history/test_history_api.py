@@ -105,7 +105,7 @@ def test_a_snapshot_keeps_its_files(admin):
     assert [(one["snapshot"], admin.read(one["attr"]["path"])) for one in admin.versions("/team/docs/small")] == [
         (None, b"two"), ("first", b"one"),
     ]  # fmt: skip
-    assert [one["path"] for one in admin.versions("/", "deleted")] == []  # it is a snapshot of /team only
+    assert [one["path"] for one in admin.versions("/", "deleted")] == ["/team/docs/large"]
     assert [one["path"] for one in admin.versions("/team", "deleted")] == ["/team/docs/large"]
     assert admin.restore("/team/docs/large")["restored"] == 1
     admin.ok("DELETE", "/snapshots/team", name="first")

@@ -25,12 +25,14 @@ ODD = os.fsdecode(b"odd \xff&name")
 @pytest.fixture(autouse=True)
 def _team(dfs):
     """A directory /team with the snapshot v1, and no other history."""
+    dfs.set_auto_snapshots(True)
     for snapshot in dfs.snapshots():
         dfs.delete_snapshot(snapshot.path, f"{snapshot.name}@{snapshot.id}")
     for path in ("/team/report", "/team/project/code", f"/team/project/{ODD}"):
         dfs.tee(path, b"first", parents=True)
     dfs.create_snapshot("/team", "v1")
     yield
+    dfs.set_auto_snapshots(False)  # so that removing the directory leaves no versions
     for snapshot in dfs.snapshots("/team"):
         dfs.delete_snapshot(snapshot.path, f"{snapshot.name}@{snapshot.id}")
 

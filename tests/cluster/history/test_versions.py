@@ -184,7 +184,7 @@ def test_versions_are_read_only_and_belong_to_their_path(dfs, top):
 def test_history_follows_a_renamed_directory(dfs, top, client_for):
     tenant = client_for(top)
     put(dfs, f"{top}/draft/edited", b"one")
-    put(dfs, f"{top}/draft/gone", b"gone")
+    put(dfs, f"{top}/draft/gone", large := os.urandom(1 << 20))
     dfs.create_snapshot(top, "v1")
     dfs.append(f"{top}/draft/edited", b" two")
     dfs.rm(f"{top}/draft/gone")
@@ -192,9 +192,10 @@ def test_history_follows_a_renamed_directory(dfs, top, client_for):
     assert contents(tenant, f"{top}/final/edited") == [b"one two", b"one"]
     assert deleted(tenant, top) == ["final/gone"]
     assert deleted(tenant, f"{top}/final") == ["gone"]
+    assert contents(tenant, f"{top}/final/gone") == [large]
     tenant.undelete(f"{top}/final/gone")
     tenant.undelete(f"{top}/final/edited", snapshot="v1", force=True)
-    assert [dfs.cat(f"{top}/final/{name}") for name in ("gone", "edited")] == [b"gone", b"one"]
+    assert [dfs.cat(f"{top}/final/{name}") for name in ("gone", "edited")] == [large, b"one"]
     assert not dfs.exists(f"{top}/draft")
 
 
@@ -215,14 +216,25 @@ def test_a_parent_lists_what_only_a_subdirectorys_snapshot_has(dfs, top, command
     assert dfs.cat(f"{top}/sub/final/f") == b"data"
 
 
-def test_deleted_entries_are_paged(dfs, top, cluster, token):
+def test_a_file_that_was_renamed_and_deleted_is_listed_once(dfs, top):
+    put(dfs, f"{top}/old")
+    dfs.create_snapshot(top, "v1")
+    dfs.rename(f"{top}/old", f"{top}/new")
+    dfs.rm(f"{top}/new")
+    assert deleted(dfs, top) == ["new"]
+
+
+@pytest.mark.parametrize("are_kept", [True, False])
+def test_deleted_entries_are_paged(dfs, top, cluster, token, are_kept):
     names = sorted(["a", "b/a", "b/b/c", "b.", f"b/{ODD}", "c", "d/e"], key=lambda name: os.fsencode(name).split(b"/"))
     for name in names:
         put(dfs, f"{top}/{name}")
     dfs.create_snapshot(top, "v1")
     put(dfs, f"{top}/b/a", b"newer")
-    for name in names:
+    for index, name in enumerate(names):
+        dfs.set_auto_snapshots(are_kept or index == 3)
         dfs.rm(f"{top}/{name}")
+    dfs.set_auto_snapshots(True)
     for limit in (1, 2, 7):
         pages = [dfs.deleted(top, limit=limit)]
         while pages[-1].more:
@@ -314,10 +326,10 @@ def test_a_purge_removes_versions_under_all_names(dfs, top):
     sources = [one.source for name in ("secret", "link", "d/sub/f") for one in dfs.history(f"{top}/{name}").versions]
     assert (dfs.purge(f"{top}/secret"), dfs.purge(f"{top}/d")) == (2, 2)
     assert not any(map(dfs.exists, sources))
-    assert deleted(dfs, top) == ["d", "other"]
+    assert dfs.ls(f"{top}/.snapshots/v1/d/sub") == []
+    assert [one.path for one in dfs.deleted(top).versions if one.removal] == [f"{top}/other"]
     assert dfs.purge(top) == 2
-    dfs.undelete(top)
-    assert dfs.glob(f"{top}/**/*", recursive=True) == [f"{top}/d", f"{top}/d/sub"]
+    assert not any(one.removal or one.info.is_file for one in dfs.deleted(top).versions)
     assert not dfs.fsck().problems
 
 

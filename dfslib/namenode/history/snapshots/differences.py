@@ -7,7 +7,9 @@ no difference (equality.py); only for that is a directory walked.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Final, Literal, NamedTuple
 
 from dfslib.errors import Stale
@@ -19,7 +21,7 @@ from dfslib.namenode.history.snapshots.rows import IndexCursor
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.security.modes import LIST, may
-from dfslib.tree import keys, records
+from dfslib.tree import keys, records, versions
 from dfslib.tree.lookup import is_in_tree
 from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 
@@ -27,6 +29,8 @@ _STEP: Final = 100
 """Rows, and names of one file, per step: a few milliseconds of the event loop."""
 _READERS_MAX: Final = 8
 """A deleted entry is reported in this many snapshots, because the newest may be of another directory."""
+_WALKED_MAX: Final = 5000
+"""A search below a directory with more entries than this, past and present, reads the changes of the whole cluster."""
 _DIRECTORIES_MAX: Final = 100_000
 """The most directory paths that are cached."""
 
@@ -187,11 +191,25 @@ def replacement(path: bytes, before: FileType | None, after: FileType | None) ->
     return removed if after is None else [*removed, Difference("added", path, after)]
 
 
+RelativePath = tuple[bytes, ...]
+
+
 class Deletion(NamedTuple):
     """An entry at the relative `path` that `snapshot` has and the live tree lacks."""
 
-    path: bytes
+    path: RelativePath
     snapshot: Snapshot
+
+
+class Window(NamedTuple):
+    """The paths that a search is for: those after `after` and all below it, up to `last` unless that is empty.
+
+    A path in `known` is wanted only from snapshots that were taken after the given time.
+    """
+
+    after: RelativePath
+    last: RelativePath
+    known: Mapping[RelativePath, int]
 
 
 class DeletionSearch:
@@ -202,10 +220,14 @@ class DeletionSearch:
     exists, it has that directory's present path.
     """
 
-    def __init__(self, top: InodeId, tops: Mapping[Snapshot, InodeId], user: User | None) -> None:
+    def __init__(
+        self, txn: ReadTxn, top: InodeId, tops: Mapping[Snapshot, InodeId], user: User | None, window: Window
+    ) -> None:
         self._top = top
         self._tops = tops
         self._user = user
+        self._window = window
+        self._directories = _directories_below(txn, {top, *tops.values()}) if tops else None
         self._paths: tuple[Snapshot, _Paths] | None = None
         self._live_paths = _Paths(top, user)
         self._position = rows.index_start(min((one.generation for one in tops), default=keys.MAX_ID))
@@ -224,9 +246,9 @@ class DeletionSearch:
                 cursor.skip()
                 continue
             past, parent, name = Past(txn, readers[-1]), keys.parent_of(key), keys.name_of(key)
-            directory = self._path_of(txn, parent, past)
-            live = None if directory is None else self._live_directory(txn, directory)
-            if directory is None or (live is None and not is_in_tree(txn, parent)):
+            if (path := self._wanted_path(txn, past, cursor, parent, name)) is None:
+                continue
+            if (live := self._live_directory(txn, path[:-1])) is None and not is_in_tree(txn, parent):
                 cursor.skip(keys.dentries(parent))
             elif (
                 (dentry := records.get_dentry(past, parent, name)) is not None
@@ -234,9 +256,30 @@ class DeletionSearch:
                 and _has_lost_name(txn, old := records.named_attr(past, dentry.ino))
                 and not self._was_renamed(txn, old, past.snapshot, snapshots)
             ):
-                found += (Deletion(directory + name, one) for one in readers[-_READERS_MAX:])
+                found += (Deletion(path, one) for one in readers[-_READERS_MAX:])
         self._position = cursor.position
         return found
+
+    def _wanted_path(
+        self, txn: ReadTxn, past: Past, cursor: IndexCursor, parent: InodeId, name: bytes
+    ) -> RelativePath | None:
+        """Return an entry's path if it is in the window. Otherwise move the cursor past the like of it."""
+        if (inside := self._directories) is not None and inside[(index := bisect_left(inside, parent))] != parent:
+            cursor.seek(keys.dentries(inside[index]))
+            return None
+        if (directory := self._path_of(txn, parent, past)) is None:
+            cursor.skip(keys.dentries(parent))
+            return None
+        above, (after, last, known) = tuple(directory.split(b"/")[:-1]), self._window
+        path = (*above, name)
+        is_early = bool(after) and path[: len(after)] <= after
+        if is_early and len(above) < len(after) and after[: len(above)] == above:
+            cursor.seek(keys.dentry(parent, after[len(above)]) + b"\0")
+        elif is_early or (last and path > last):
+            cursor.skip(keys.dentries(parent))
+        elif past.snapshot.created_ns > known.get(path, 0):
+            return path
+        return None
 
     def _path_of(self, txn: ReadTxn, directory: InodeId, past: Past) -> bytes | None:
         """Return the relative path of a directory of a snapshot: the present one, or else the one that it had."""
@@ -246,7 +289,11 @@ class DeletionSearch:
         return path if old is not None and may(self._user, old, LIST) else None
 
     def _was_renamed(self, txn: ReadTxn, old: Attr, last: Snapshot, snapshots: Sequence[Snapshot]) -> bool:
-        """Return whether the snapshot after `last` has the inode under another name below the top."""
+        """Return whether the inode's version, or the snapshot after `last`, has it under another name below the top."""
+        kept = versions.find(txn, old.ino) if old.is_dir or old.nlink == 1 else None
+        is_inside = kept is not None and any(one.ino == self._top for one in kept.ancestors)
+        if kept is not None and is_inside and not _is_name_of(old.ino, kept.parent, kept.name, Past(txn, last)):
+            return True
         if (following := next((one for one in snapshots if one.generation > last.generation), None)) is None:
             return False
         past = Past(txn, following)
@@ -260,13 +307,35 @@ class DeletionSearch:
             self._paths = snapshot, _Paths(self._tops[snapshot], self._user)
         return self._paths[1]
 
-    def _live_directory(self, txn: ReadTxn, path: bytes) -> InodeId | None:
+    def _live_directory(self, txn: ReadTxn, path: RelativePath) -> InodeId | None:
         ino = self._top
-        for name in path.split(b"/")[:-1]:
+        for name in path:
             if (dentry := records.get_dentry(txn, ino, name)) is None or dentry.type is not FileType.DIRECTORY:
                 return None
             ino = dentry.ino
         return ino
+
+
+def _directories_below(txn: ReadTxn, tops: set[InodeId]) -> list[InodeId] | None:
+    """Return the directories that are or were at or below these, sorted and followed by a number above all inodes.
+
+    Return None if that takes too long.
+    """
+    found, waiting, left = set(tops), list(tops), _WALKED_MAX
+    while waiting:
+        prefix = keys.dentries(directory := waiting.pop())
+        attrs = [txn.get(keys.inode(directory)), *(row.value for row in rows.scan(txn, keys.inode(directory)))]
+        if all(records.decode_attr(one).nlink == 2 for one in attrs if one is not None):  # it has had no subdirectory
+            continue
+        for entry in islice(rows.scan_versions(txn, prefix, prefix_end(prefix)), left):
+            left -= 1
+            for value in filter(None, [entry.live, *(row.value for row in entry.rows)]):
+                if (dentry := records.decode_dentry(value)).type is FileType.DIRECTORY and dentry.ino not in found:
+                    found.add(dentry.ino)
+                    waiting.append(dentry.ino)
+        if not left:
+            return None
+    return [*sorted(found), InodeId(keys.MAX_ID)]
 
 
 def _has_lost_name(txn: ReadTxn, old: Attr) -> bool:

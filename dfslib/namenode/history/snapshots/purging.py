@@ -41,6 +41,8 @@ class _Directory(NamedTuple):
 class File(NamedTuple):
     """A non-directory to purge. `entry` is the key of the directory entry by which it was found.
 
+    Without an `entry` it is a removed directory, whose version goes if nothing is left in it.
+
     If its names take several transactions, `next_name` is the key of the next one. `generation` is then the newest
     snapshot when the first was hidden, or 0 if the file had no live name that a later snapshot could see.
     """
@@ -62,8 +64,8 @@ class Search:
     def __init__(self, txn: ReadTxn, names: Sequence[bytes]) -> None:
         self._files: list[File] = []
         self._waiting: list[_Directory] = []
-        self._with_versions: list[tuple[InodeId, bytes]] = []
-        """The live and removed directories whose versions after a name are still to be purged."""
+        self._with_versions: list[tuple[InodeId, bytes | None]] = []
+        """Directories whose versions after a name are still to be purged. None stands for the directory's own."""
         for route in routes_to(txn, names):
             self._add_version(route[-1])
         found: dict[_Entry, set[int]] = {}
@@ -104,7 +106,10 @@ class Search:
                 if value is not None:
                     self._add(_Entry(versions.key, records.decode_dentry(value)), some)
 
-    def _list_versions(self, txn: ReadTxn, directory: InodeId, after: bytes) -> None:
+    def _list_versions(self, txn: ReadTxn, directory: InodeId, after: bytes | None) -> None:
+        if after is None:
+            self._files.append(File(directory, b""))
+            return
         for count, (name, same) in enumerate(groupby(kept.scan_directory(txn, directory, after), attrgetter("name"))):
             if count == _STEP:
                 self._with_versions.append((directory, after))
@@ -115,7 +120,7 @@ class Search:
 
     def _add_version(self, version: kept.Version) -> None:
         if version.attr.is_dir:
-            self._with_versions.append((version.id, b""))
+            self._with_versions += [(version.id, None), (version.id, b"")]
         else:
             self._files.append(File(version.attr.ino, keys.dentry(version.parent, version.name)))
 
@@ -160,11 +165,15 @@ def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
     NotPermitted if a locked snapshot has one of the files.
     """
     locked = LockedFiles(txn)
-    if (holder := next(filter(None, (locked.holder(file.ino) for file in files)), None)) is not None:
+    if (holder := next(filter(None, (locked.holder(file.ino) for file in files if file.entry)), None)) is not None:
         raise NotPermitted(f"the purge has stopped at a file that it cannot remove: {table.describe_lock(txn, holder)}")
     head, count, left = table.get_head(txn), 0, _NAMES_MAX
     rest: list[File] = []
     for index, file in enumerate(files):
+        if not file.entry:
+            if not kept.has_versions(txn, file.ino):
+                _drop_version(txn, file.ino)
+            continue
         inode = _versions(txn, keys.inode(file.ino))
         saved = [row for row in inode.rows if row.value is not None]
         for link in list(islice(kept.scan_links(txn, file.ino), left)):

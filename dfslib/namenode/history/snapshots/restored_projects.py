@@ -1,6 +1,6 @@
 """Remembers the quota of a deleted project, and gives it to the directory that a restore puts in its place.
 
-Snapshots do not contain projects or quotas. The last quota is kept for as long as history has the directory's inode.
+Snapshots do not contain projects or quotas. The last quota is kept for as long as history has the directory.
 It takes effect only when the restored directory is complete, because a project can hold more than its quota.
 """
 
@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from dfslib.errors import NoSpace
 from dfslib.model import Attr, InodeId
-from dfslib.tree import keys, projects, records
-from dfslib.tree.projects import PROJECTS_MAX, Limits, Phase, ProjectRecord
+from dfslib.tree import keys, projects, records, versions
+from dfslib.tree.projects import PROJECTS_MAX, Limits, ProjectRecord
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 _decode_limits: Final = msgspec.msgpack.Decoder(Limits).decode
@@ -53,9 +53,8 @@ def enforce(txn: Txn, directory: InodeId) -> None:
 
 def _limits(txn: ReadTxn, directory: InodeId) -> Limits | None:
     """Return the quota of a present or deleted project, or None for a plain directory."""
-    if (record := projects.find_project(txn, directory)) is None:
-        data = txn.get(keys.deleted_project(directory))
-        return None if data is None else _decode_limits(data)
-    if projects.find_phase(txn, directory) is Phase.REMOVING:
-        return None
-    return record.postponed or Limits(record.max_bytes, record.max_files)
+    if projects.find_project(txn, directory) is not None:
+        return projects.limits_of(txn, directory)
+    if (data := txn.get(keys.deleted_project(directory))) is not None:
+        return _decode_limits(data)
+    return None if (version := versions.find(txn, directory)) is None else version.quota

@@ -30,6 +30,7 @@ from dfslib.tree.create import NewInode, create
 from dfslib.tree.descriptions import carry_description
 from dfslib.tree.exports import require_entries, scan_exports
 from dfslib.tree.immutable import require_none_below
+from dfslib.tree.keeping import DELETE, REPLACE, Removal
 from dfslib.tree.link import link
 from dfslib.tree.lookup import Location, is_below, is_in_tree
 from dfslib.tree.operations.names import RemovalKind, remove_name
@@ -276,10 +277,10 @@ class Restore:
             self._remove(level.target, name)
             self.removed += 1
 
-    def _remove(self, parent: InodeId, name: bytes) -> None:
+    def _remove(self, parent: InodeId, name: bytes, how: Removal = DELETE) -> None:
         live = self._place(parent, name).attr
         is_cleared = live is not None and self._clear_immutable(live)
-        remove_name(self._txn, self._place(parent, name), RemovalKind.TREE, self._now_ns)
+        remove_name(self._txn, self._place(parent, name), RemovalKind.TREE, self._now_ns, how)
         if live is not None and is_cleared and live.nlink > 1:  # its other names may be outside the rollback
             set_xattr(self._txn, live.ino, IMMUTABLE, b"", self._now_ns)
         self._txn.end_step()
@@ -345,7 +346,7 @@ class Restore:
             self._clear_immutable(live)
         else:
             if live is not None:
-                self._remove(parent, name)
+                self._remove(parent, name, REPLACE)
             if twin:
                 link(self._txn, twin, parent, name, self._now_ns)
                 return

@@ -80,25 +80,25 @@ class Versions(NamedTuple):
 _decode: Final = msgspec.msgpack.Decoder(Row).decode
 
 
-def _row_key(key: bytes, tag: int) -> bytes:
+def row_key(key: bytes, tag: int) -> bytes:
     return keys.ROWS + key + _TAG.pack(tag)
 
 
 def find(txn: ReadTxn, key: bytes, tag: int) -> Row | None:
-    data = txn.get(_row_key(key, tag))
+    data = txn.get(row_key(key, tag))
     return None if data is None else _decode(data)
 
 
 def scan(txn: ReadTxn, key: bytes, first_tag: int = 0) -> Iterator[Row]:
     """Yield the rows of one key, oldest first."""
-    for _, value in txn.scan(_row_key(key, first_tag), _row_key(key, _TAG_MAX)):
+    for _, value in txn.scan(row_key(key, first_tag), row_key(key, _TAG_MAX)):
         yield _decode(value)
 
 
 def scan_range(txn: ReadTxn, start: bytes, end: bytes) -> Iterator[tuple[bytes, Row]]:
     """Yield the rows of the keys in [start, end), with those keys. `end` must be the end of a prefix."""
-    for row_key, value in txn.scan(keys.ROWS + start, keys.ROWS + end):
-        if (key := row_key[len(keys.ROWS) : -_TAG.size]) >= start:
+    for stored, value in txn.scan(keys.ROWS + start, keys.ROWS + end):
+        if (key := stored[len(keys.ROWS) : -_TAG.size]) >= start:
             yield key, _decode(value)
 
 
@@ -121,11 +121,11 @@ def add(txn: Txn, key: bytes, row: Row) -> None:
 
 def update(txn: Txn, key: bytes, row: Row) -> None:
     """Replace a row by one of the same group."""
-    txn.put(_row_key(key, row.tag), records.encode(row))
+    txn.put(row_key(key, row.tag), records.encode(row))
 
 
 def delete(txn: Txn, key: bytes, row: Row) -> None:
-    txn.delete(_row_key(key, row.tag))
+    txn.delete(row_key(key, row.tag))
     txn.delete(row.group.prefix + key)
     if key[:1] == keys.INODES:
         quota = keys.deleted_project(InodeId(keys.owner(key)))
@@ -169,6 +169,10 @@ class IndexCursor:
     def skip(self, prefix: bytes = b"") -> None:
         """Skip the keys of the current group up to and including those that start with `prefix`, by default all."""
         self.position, self._scan = prefix_end(self._current[: _GROUP.size] + prefix), None
+
+    def seek(self, key: bytes) -> None:
+        """Continue at a later key of the current group."""
+        self.position, self._scan = self._current[: _GROUP.size] + key, None
 
     def repeat(self) -> None:
         """Go back to the current row."""

@@ -159,7 +159,7 @@ class VersionView:
     def _names(self, version: Version, level: int) -> Iterator[tuple[InodeId, bytes]]:
         """Yield the place of a version, and those of its file's other hard links in the same tree."""
         yield version.parent, version.name
-        if version.attr.type is not FileType.FILE or (tree := self._tree(version, level)) is None:
+        if version.attr.is_dir or (tree := self._tree(version, level)) is None:
             return
         file = version.attr.ino
         for other in filter(None, [self._version(file), *islice(versions.scan_links(self._txn, file), _LINKS_MAX)]):

@@ -14,7 +14,7 @@ from aiohttp import web
 from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotPermitted, QuotaExceeded, Stale
 from dfslib.model import InodeId, Rights
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
-from dfslib.namenode.api.http.history.versions import Reap, Version, Versions, by_names
+from dfslib.namenode.api.http.history.versions import Reap, Version, Versions, by_names, settle
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
 from dfslib.namenode.history.snapshots import purging, rollbacks, table
 from dfslib.namenode.history.snapshots.locks import LockedFiles
@@ -72,7 +72,7 @@ class _Purge(msgspec.Struct):
         files = self.search.step(txn)
         locked, free = LockedFiles(txn), []
         for file in files:
-            if (holder := locked.holder(file.ino)) is None:
+            if not file.entry or (holder := locked.holder(file.ino)) is None:
                 free.append(file)
             else:
                 self.lock = table.describe_lock(txn, holder)
@@ -110,12 +110,10 @@ class HistoryChangeRoutes:
             if op == "rollback":
                 return answer_json(await self.roll_back(path, params, context))
             token, to = _parse_token(params), path.target if params.raw("to") is None else to_of(params)
-            source = await self._choose(versions := Versions(self._engine, path), params, token)
+            source = await self._choose(Versions(self._engine, path), params, token)
             mode = RestoreMode.OVERWRITE if params.flag("force") else RestoreMode.KEEP
             body = await self._restore(context, path, to.path.names, source, mode, token)
-            is_chosen = token is None and not params.values.keys() & {"snapshot", "at"}
-            may_be_older = is_chosen and versions.live is None and not source.is_as_deleted
-            return answer_json(msgspec.structs.replace(body, may_be_older=may_be_older))
+            return answer_json(msgspec.structs.replace(body, may_be_older=source.may_be_older))
 
     async def roll_back(self, path: ClientPath, params: Params, context: Context) -> RestoreBody:
         """Run the next steps of the rollback that the parameters `snapshot` and `after` describe."""
@@ -158,7 +156,7 @@ class HistoryChangeRoutes:
             if (snapshot := self._engine.read(partial(table.find, generation=token.generation))) is None:
                 raise Stale("the snapshot was deleted while it was being restored")
             return versions.get(snapshot)
-        await versions.settle(self._reap)
+        await settle(self._engine, versions.names, self._reap)
         if label is not None:
             return versions.named(label)
         return await (versions.newest() if at_ns is None else versions.at(at_ns))
@@ -232,7 +230,7 @@ class HistoryChangeRoutes:
         with naming(path.target.text):
             ended_s, purge = self._purges.pop(raw, (now_s, None))
             if purge is None or now_s - ended_s > _RESUME_S:
-                await Versions(self._engine, path).settle(self._reap)
+                await settle(self._engine, path.target.path.names, self._reap)
                 purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
             while not purge.search.is_done and self._clock.monotonic_s() < now_s + _REQUEST_S:
                 if files := self._engine.read(purge.step):

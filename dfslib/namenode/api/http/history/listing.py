@@ -9,9 +9,9 @@ from typing import Final, Literal, NamedTuple
 
 from dfslib.errors import NotADirectory, NotFound
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.namenode.api.http.history.versions import Version, Versions, newest_first
+from dfslib.namenode.api.http.history.versions import Version, Versions, latest, newest_first
 from dfslib.namenode.history.snapshots import table
-from dfslib.namenode.history.snapshots.differences import DeletionSearch
+from dfslib.namenode.history.snapshots.differences import DeletionSearch, RelativePath, Window
 from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.namenode.history.snapshots.tree_size import TreeSize
 from dfslib.namenode.history.snapshots.version_search import ROUTES_MAX, VersionSearch, routes_to
@@ -26,14 +26,14 @@ from dfslib.wire.snapshots import ContentsBody, RemovalBody, VersionBody, Versio
 
 _COUNTED_MAX: Final = 20_000
 """Entries that are counted for the sizes of all directories in one answer: a few tenths of a second."""
+_COUNTED_MIN: Final = 20
+"""But each directory may have this many."""
 _STEP: Final = 200
 _REASONS: Final[dict[kept.Reason, Literal["deleted", "replaced", "truncated"]]] = {
     kept.Reason.DELETED: "deleted",
     kept.Reason.REPLACED: "replaced",
     kept.Reason.TRUNCATED: "truncated",
 }
-
-RelativePath = tuple[bytes, ...]
 
 
 class _Item(NamedTuple):
@@ -57,7 +57,7 @@ class Listing:
     async def history(self) -> VersionsBody:
         """Return the live entry and its older versions, newest first. Raises NotFound if there is none."""
         live, found = self._versions.live, await self._versions.timeline()
-        items = _distinct(self._raw, found, live)
+        items = _distinct(self._raw, [one for one in found if one.has_data], live)
         if not items:
             raise NotFound("the path does not exist, and no version or snapshot has it")
         return VersionsBody(await self._bodies(items), more=len(found) == ROUTES_MAX)
@@ -73,7 +73,9 @@ class Listing:
         last, batch = after, max(limit + 1, _STEP)
         while True:  # the client may not see every path that is found, so none of those can be where it continues
             of_versions = await self._deleted_versions(top.ino, after, batch)
-            of_snapshots = await self._deleted_from_snapshots(top.ino, after, batch)
+            known = {path: one.time_ns for path, one in of_versions.items() if one.has_data}
+            window = Window(after, max(of_versions) if len(of_versions) == batch else (), known)
+            of_snapshots = await self._deleted_from_snapshots(top.ino, window, batch)
             paths = sorted(of_versions.keys() | of_snapshots.keys())[:batch]
             for count, path in enumerate(paths):
                 item = self._newest(path, of_versions.get(path), of_snapshots.get(path, ()))
@@ -90,17 +92,19 @@ class Listing:
 
     def _newest(self, path: RelativePath, version: Version | None, snapshots: Sequence[Snapshot]) -> _Item | None:
         """Return the row for a deleted path: what a restore without a source would choose."""
-        if version is None:  # it may have been replaced since the snapshots, before it was lost
+        found = [] if version is None else [version]
+        if version is None or not version.has_data:
             routes = self._engine.read(partial(routes_to, names=[*self._versions.names, *path]))
-            version = next(filter(None, self._versions.show(routes[:_STEP])), None)
-        elif all(one.is_automatic and one.created_ns < version.time_ns for one in snapshots):
-            snapshots = ()
-        each = (self._versions.find_permitted(one, path) for one in reversed(snapshots))
-        in_snapshot = next((one for one in each if one is not None and self._versions.has_data(one)), None)
-        if in_snapshot is None and (version is None or not version.is_as_deleted):
+            found = list(filter(None, self._versions.show(routes[:_STEP])))
+        each = filter(None, (self._versions.find_permitted(one, path) for one in reversed(snapshots)))
+        if (in_snapshot := next((one for one in each if one.has_data), None)) is not None:
+            found = newest_first([in_snapshot, *found])
+        elif not found or not found[0].is_as_deleted:  # it was renamed
             return None
-        found = newest_first(filter(None, (in_snapshot, version)))
-        return _distinct(b"/".join([self._raw.rstrip(b"/"), *path]), found, None)[0]
+        if (chosen := latest(found)) is None:
+            return None
+        full_path = b"/".join([self._raw.rstrip(b"/"), *path])
+        return _Item(full_path, chosen.attr, chosen, chosen.route[-1] if chosen.route else None)
 
     async def _deleted_versions(self, top: InodeId, after: RelativePath, limit: int) -> dict[RelativePath, Version]:
         """Return the first `limit` deleted paths that have a version for the client, each with the newest."""
@@ -122,18 +126,17 @@ class Listing:
         return found
 
     async def _deleted_from_snapshots(
-        self, top: InodeId, after: RelativePath, limit: int
+        self, top: InodeId, window: Window, limit: int
     ) -> dict[RelativePath, list[Snapshot]]:
         """Return the first `limit` deleted paths that snapshots have, each with some of them, oldest first."""
         tops = dict.fromkeys(self._engine.read(partial(_snapshots_below, top)), top)
         tops |= {one.snapshot: one.ino for one in await self._versions.all() if one.snapshot and one.attr.is_dir}
-        search = DeletionSearch(top, dict(sorted(tops.items(), key=lambda pair: pair[0].generation)), self._user)
+        tops = dict(sorted(tops.items(), key=lambda pair: pair[0].generation))
+        search = self._engine.read(lambda txn: DeletionSearch(txn, top, tops, self._user, window))
         found: dict[RelativePath, list[Snapshot]] = {}
         while not search.is_done:
-            for relative, snapshot in self._engine.read(search.step):
-                path = tuple(relative.split(b"/"))
-                if not after or path[: len(after)] > after:
-                    found.setdefault(path, []).append(snapshot)
+            for path, snapshot in self._engine.read(search.step):
+                found.setdefault(path, []).append(snapshot)
             if len(found) > 2 * limit:
                 found = {path: found[path] for path in sorted(found)[:limit]}
             await asyncio.sleep(0)
@@ -146,7 +149,8 @@ class Listing:
         for item in items:
             contents = None
             if item.attr.is_dir:  # each may use half of what is left, so that one large tree leaves some to the others
-                size = TreeSize(item.attr.ino, self._user, share := left if directories == 1 else left // 2)
+                share = max(_COUNTED_MIN, left if directories == 1 else left // 2)
+                size = TreeSize(item.attr.ino, self._user, share)
                 while not size.is_done:
                     self._engine.read(size.step)
                     await asyncio.sleep(0)
@@ -210,4 +214,5 @@ def _body(item: _Item, removal: RemovalBody | None, contents: ContentsBody | Non
         attr=attr_body(item.attr, path=item.path if source is None else source.place.target.raw),
         removal=removal,
         contents=contents,
+        may_be_older=source is not None and source.may_be_older,
     )

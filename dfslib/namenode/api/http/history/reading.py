@@ -13,7 +13,7 @@ from dfslib.errors import DfsError, InvalidArgument, NotADirectory
 from dfslib.model import FileType
 from dfslib.namenode.api.http.files.parsing import open_path
 from dfslib.namenode.api.http.history.listing import Listing
-from dfslib.namenode.api.http.history.versions import Reap, Versions
+from dfslib.namenode.api.http.history.versions import Reap, Versions, settle
 from dfslib.namenode.history.snapshots.differences import Comparison, Difference, replacement
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.security.modes import LIST, require
@@ -53,7 +53,7 @@ class HistoryReadRoutes:
             versions = Versions(self._engine, path)
             if op == "diff":
                 return await _stream(request, self._differences(path, versions, params))
-            await versions.settle(self._reap)
+            await settle(self._engine, versions.names, self._reap)
             listing = Listing(self._engine, path, versions)
             return answer_json(await (_deleted(listing, params) if op == "deleted" else listing.history()))
 

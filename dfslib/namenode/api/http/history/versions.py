@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from dfslib.errors import AccessDenied, Exported, NotADirectory, NotFound, TooManySymlinks
+from dfslib.errors import AccessDenied, Evicted, Exported, NotADirectory, NotFound, TooManySymlinks
 from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.namenode.history.snapshots import numbers, table
 from dfslib.namenode.history.snapshots.locating import Locator, live_directories
@@ -46,6 +46,10 @@ class Version(NamedTuple):
     attr: Attr
     time_ns: int
     route: Route = ()
+    has_data: bool = True
+    """False for a file whose data was deleted to free space."""
+    may_be_older: bool = False
+    """It was chosen for a deleted path, but is not known to be what the path had last."""
 
     @property
     def ino(self) -> InodeId:
@@ -78,6 +82,21 @@ def by_names(names: Sequence[bytes]) -> ByPath:
     return ByPath(RequestPath(TreePath(names), b"/".join([b"", *names]).decode("utf-8", "replace") or "/"), unfollowed)
 
 
+def latest(found: Sequence[Version]) -> Version | None:
+    """Return the first entry that has its data, of those of a deleted path, which are newest first."""
+    if (chosen := next((one for one in found if one.has_data), None)) is None:
+        return None
+    is_last = (chosen.ino, chosen.attr.version) == (found[0].ino, found[0].attr.version)
+    return chosen if is_last and found[0].is_as_deleted else chosen._replace(may_be_older=True)
+
+
+async def settle(engine: MetadataReader, names: Sequence[bytes], reap: Reap) -> None:
+    """Wait until the recursive deletes around a path have become versions, so that none is seen in part."""
+    while not engine.read(partial(is_settled_around, names=names)):
+        await reap()
+        await asyncio.sleep(0)
+
+
 class Versions:
     """The versions of one request's path. Raises AccessDenied if the client may not reach that path, and Exported."""
 
@@ -90,12 +109,6 @@ class Versions:
         with suppress(*_ABSENT):
             self.live = path.look(FindUsable(by_names(self.names)))
         engine.read(partial(live_directories, names=self.names))  # refuses paths that have no versions
-
-    async def settle(self, reap: Reap) -> None:
-        """Wait until the recursive deletes around the path have become versions, so that none is seen in part."""
-        while not self._engine.read(partial(is_settled_around, names=self.names)):
-            await reap()
-            await asyncio.sleep(0)
 
     def snapshot(self, label: bytes) -> Snapshot:
         """Return the snapshot with this name that contains the path. Raises NotFound."""
@@ -139,7 +152,8 @@ class Versions:
         if not is_inside:
             return None
         label = self._engine.read(lambda txn: Locator(txn, [*self.names, *below]).label(snapshot))
-        return Version(snapshot, label, by_names(names), attr, snapshot.created_ns)
+        has_data = not self._engine.read(partial(is_evicted, number=attr.ino))
+        return Version(snapshot, label, by_names(names), attr, snapshot.created_ns, (), has_data)
 
     def get(self, snapshot: Snapshot) -> Version:
         """Return the entry in a snapshot. Raises NotFound, AccessDenied."""
@@ -163,13 +177,9 @@ class Versions:
             await asyncio.sleep(0)
         return found
 
-    def has_data(self, version: Version) -> bool:
-        """Return False for a file in a snapshot whose data was deleted to free space."""
-        return not self._engine.read(partial(is_evicted, number=version.attr.ino))
-
     async def timeline(self) -> list[Version]:
         """Return all that the client may see of the path in snapshots and among the kept versions, newest first."""
-        found = [one for one in await self.all() if self.has_data(one)]
+        found = await self.all()
         routes = self._engine.read(partial(routes_to, names=self.names))
         for start in range(0, len(routes), _STEP):
             found += filter(None, self.show(routes[start : start + _STEP]))
@@ -210,10 +220,12 @@ class Versions:
         raise NotFound(f"this path has no version {label.decode()}: `dfs history` lists those that are kept")
 
     async def newest(self) -> Version:
-        """Return the newest old entry at the path. Raises NotFound."""
+        """Return the newest old entry at the path. Raises NotFound, and Evicted if only its name is left."""
         if not (found := await self.timeline()):
             raise NotFound("no version or snapshot has this path")
-        return found[0]
+        if (chosen := latest(found)) is None:
+            raise Evicted("its old data was deleted to free space: restore it from a backup")
+        return chosen if self.live is None else chosen._replace(may_be_older=False)
 
     async def at(self, time_ns: int) -> Version:
         """Return the kept file that the path had at a time, or else its entry in the last snapshot before that time.
@@ -238,7 +250,9 @@ def _show(routes: Sequence[Route], txn: ReadTxn) -> list[Version | None]:
     for route in routes:
         record = route[-1]
         names, attr = txn.versions.path_of(record), txn.versions.attr(number_of(record.id))
-        found.append(
-            Version(None, label_of(record), by_names(names), attr, record.time_ns, route) if names and attr else None
-        )
+        if names is None or attr is None:
+            found.append(None)
+        else:
+            has_data = not is_evicted(txn, attr.ino)
+            found.append(Version(None, label_of(record), by_names(names), attr, record.time_ns, route, has_data))
     return found

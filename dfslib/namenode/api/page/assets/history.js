@@ -64,7 +64,7 @@ export function versionOf(body) {
   return {
     id: place.at(-1), label: shown(path.at(-1) ?? ""), type, size, mtime: mtimeNs / 1e9, path, place,
     source: label && { base: place.slice(0, depth), label },
-    removal: body.removal, contents: body.contents,
+    removal: body.removal, contents: body.contents, mayBeOlder: body.may_be_older,
     endTime: (body.removal?.time_ns ?? body.snapshot_ns) / 1e9,
   };
 }

@@ -139,7 +139,8 @@ export function restore(items, { signal, areMissing = false }) {
   const origin = isKept(first.source) ? "" : `from the snapshot “${shown(first.source.label)}” `;
   const from = isOne ? `${origin}to ${shownPath(first.path)}` : "to where it was";
   return question({ title: `Restore ${what}?`, verb: "Restore", signal, act },
-    element("p", {}, `${isOne ? "It" : "Each"} is restored ${from}.`), choices);
+    element("p", {}, `${isOne ? "It" : "Each"} is restored ${from}.`),
+    items.some(({ mayBeOlder }) => mayBeOlder) && element("p", {}, "Changes made shortly before the deletion may be missing."), choices);
 }
 
 /** Asks whether to return the directory at `path` to its state in `snapshot`. Resolves like `restore`. */
