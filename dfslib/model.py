@@ -112,6 +112,15 @@ class Rights(enum.StrEnum):
     """Full access, including administration."""
 
 
+class UserRole(enum.StrEnum):
+    """What a user with an account may do."""
+
+    MEMBER = "member"
+    """Use the home directory and the granted directories, subject to modes and ACLs."""
+    ADMIN = "admin"
+    """Everything that an admin token may do."""
+
+
 class User(msgspec.Struct, frozen=True, array_like=True):
     """The non-root identity that a token acts as. File owners and modes are enforced against it."""
 

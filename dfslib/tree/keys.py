@@ -55,7 +55,15 @@ have entries.
 | `sj` ino            | Phase           | the project is being created or removed |
 | `sj` ino directory  | name            | the directory's entries after this name may still have the wrong project id |
 | `t` id              | TokenRecord     | a client token or an S3 key |
-| `t`                 | (empty), `admin` | present once a bearer token was created; `admin` once an admin token was |
+| `t`                 | (empty), `admin` | present once a user or token was created; `admin` once an admin token was |
+| `Ur` id             | UserRecord      | a user; the id is never reused (users.py) |
+| `Un` name           | user id         | one for each user |
+| `Uo` hash           | user id         | one for each user with an OIDC identity, of which this is the hash |
+| `Uu` uid            | UidRecord       | the last user with this uid, who may have been removed |
+| `Ug` gid            | GroupRecord     | a group; every gid in a user's `groups` has one |
+| `Um` name           | gid             | one for each group |
+| `Ud` gid            | name            | the gid is or was that of this group, or with an empty name a primary gid |
+| `Uc`                | Counters        | the last user id, and the last uid or gid that was chosen automatically |
 | `L` id              | ShareRecord     | a share link; its token and its inode may be gone (shares.py) |
 | `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
@@ -183,6 +191,14 @@ LOCKLESS_SESSIONS: Final = b"sy"
 LEASES: Final = b"sl"
 TREE_LOCKS: Final = b"sw"
 TOKENS: Final = b"t"
+USERS: Final = b"Ur"
+USER_NAMES: Final = b"Un"
+IDENTITIES: Final = b"Uo"
+UIDS: Final = b"Uu"
+GROUPS: Final = b"Ug"
+GROUP_NAMES: Final = b"Um"
+GIDS: Final = b"Ud"
+USER_COUNTERS: Final = b"Uc"
 SHARES: Final = b"L"
 SHARED_NAMES: Final = b"M"
 BUCKET_LINKS: Final = b"Bl"
@@ -262,6 +278,10 @@ removed_links: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, REMOVED_
 held: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, HELD)
 reaped: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, REAPED)
 abandoned: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, ABANDONED)
+user: Final[Callable[[int], bytes]] = partial(_STATE.pack, USERS)
+uid: Final[Callable[[int], bytes]] = partial(_STATE.pack, UIDS)
+group: Final[Callable[[int], bytes]] = partial(_STATE.pack, GROUPS)
+gid: Final[Callable[[int], bytes]] = partial(_STATE.pack, GIDS)
 
 
 def inode_of(inode_key: bytes) -> InodeId:
@@ -372,6 +392,19 @@ def session_of(session_key: bytes) -> str:
 
 def token(token_id: str) -> bytes:
     return TOKENS + token_id.encode()
+
+
+def user_name(name: str) -> bytes:
+    return USER_NAMES + name.encode()
+
+
+def group_name(name: str) -> bytes:
+    return GROUP_NAMES + name.encode()
+
+
+def identity(issuer: str, subject: str) -> bytes:
+    """Return the key of an OIDC identity. It is hashed, because it may be longer than a key."""
+    return IDENTITIES + blake2b(f"{len(issuer)}:{issuer}{subject}".encode(), digest_size=32).digest()
 
 
 def share(share_id: str) -> bytes:

@@ -47,8 +47,14 @@ _decode: Final = msgspec.msgpack.Decoder(TokenRecord).decode
 
 
 def are_required(txn: ReadTxn) -> bool:
-    """Return whether clients need a token, which is so once any token but an S3 key has been created."""
+    """Return whether clients need a token, which is so once a user, or any token but an S3 key, has been created."""
     return txn.get(_REQUIRED) is not None
+
+
+def require_tokens(txn: Txn) -> None:
+    """Make clients need a token from now on, as the first token does."""
+    if not are_required(txn):
+        txn.put(_REQUIRED, b"")
 
 
 def had_admin(txn: ReadTxn) -> bool:
