@@ -18,8 +18,6 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
-import msgspec
-
 from dfslib.errors import Unavailable
 from dfslib.runtime.backoff import crash_delay_s
 from dfslib.runtime.clocks import Clock
@@ -27,6 +25,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.volumes.containers import containers_using
 from dfslib.volumes.engine import call_engine, get_json
+from dfslib.volumes.inspection import Container, Listed
 
 log = logging.getLogger("dfs.volumes")
 
@@ -40,39 +39,6 @@ _RETRY_S: Final = 3.0
 _GIVE_UP_S: Final = 600.0
 
 T = TypeVar("T")
-
-
-class _State(msgspec.Struct, rename="pascal"):
-    running: bool
-    restarting: bool
-    exit_code: int
-    started_at: datetime
-    finished_at: datetime
-
-
-class _Config(msgspec.Struct, rename="pascal"):
-    labels: dict[str, str] | None = None
-    attach_stdout: bool = False
-    stdin_once: bool = False
-
-
-class _HostConfig(msgspec.Struct, rename="pascal", frozen=True):
-    auto_remove: bool = False
-
-
-class _Container(msgspec.Struct, rename="pascal"):
-    state: _State
-    config: _Config
-    host_config: _HostConfig = _HostConfig()
-
-    @property
-    def is_in_foreground(self) -> bool:
-        """Compose and `docker create` set `attach_stdout` too, so that is not enough."""
-        return self.config.stdin_once or (self.config.attach_stdout and self.host_config.auto_remove)
-
-
-class _Listed(msgspec.Struct, rename="pascal"):
-    id: str
 
 
 class _Restart(NamedTuple):
@@ -124,8 +90,8 @@ class Restarts:
     async def _failed_since(self, volume: str, since_ns: int) -> set[str]:
         query = urlencode({"all": 1, "filters": json.dumps({"volume": [volume], "status": ["exited"]})})
         failed = set()
-        for listed in await self._get(f"/containers/json?{query}", list[_Listed]) or []:
-            found = await self._get(f"/containers/{listed.id}/json", _Container)
+        for listed in await self._get(f"/containers/json?{query}", list[Listed]) or []:
+            found = await self._get(f"/containers/{listed.id}/json", Container)
             if found and found.state.exit_code not in _INTENDED_EXITS and _ns(found.state.finished_at) >= since_ns:
                 failed.add(listed.id)
         return failed
@@ -148,13 +114,13 @@ class Restarts:
     async def _is_removed_at_exit(self, container: str) -> bool:
         """Return whether a container has `--rm`, so that it would not outlast a delay."""
         with contextlib.suppress(Unavailable):  # the restart reports that
-            found = await self._get(f"/containers/{container}/json", _Container)
+            found = await self._get(f"/containers/{container}/json", Container)
             return found is not None and found.host_config.auto_remove
         return False
 
     async def _restart_once(self, container: str, noticed_ns: int) -> None:
         """Restart a container, unless it is gone, Swarm's, in the foreground or started since. Raises Unavailable."""
-        found = await self._get(f"/containers/{container}/json", _Container)
+        found = await self._get(f"/containers/{container}/json", Container)
         if found is None or found.is_in_foreground or _TASK_LABEL in (found.config.labels or {}):
             return
         if found.state.restarting:  # Docker does not try again if that start fails

@@ -16,11 +16,10 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
 
-import msgspec
-
 from dfslib.errors import Unavailable
 from dfslib.runtime.logs import event
 from dfslib.volumes.engine import call_engine, get_json
+from dfslib.volumes.inspection import Container, Listed, State
 
 log = logging.getLogger("dfs.volumes")
 
@@ -33,35 +32,6 @@ _PAUSE_S: Final = 5.0
 """Between attempts to start a container, and enough for Docker to record why one has failed."""
 
 
-class _Mount(msgspec.Struct, rename="pascal"):
-    driver: str = ""
-
-
-class _Listed(msgspec.Struct, rename="pascal"):
-    id: str
-    mounts: list[_Mount] | None = None
-
-
-class _Policy(msgspec.Struct, rename="pascal"):
-    name: str = ""
-
-
-class _HostConfig(msgspec.Struct, rename="pascal"):
-    restart_policy: _Policy
-
-
-class _State(msgspec.Struct, rename="pascal"):
-    status: str
-    finished_at: str
-    error: str = ""
-
-
-class _Container(msgspec.Struct, rename="pascal"):
-    name: str
-    state: _State
-    host_config: _HostConfig
-
-
 class Stranded:
     """`driver` is the plugin's name, and `is_cluster_up` says whether the namenode answered the last request."""
 
@@ -72,7 +42,7 @@ class Stranded:
         self._causes = (f"Mount: {UNAVAILABLE}", f"volume plugin {driver}:", f"/{driver}.sock")
         """Our own error, and Docker's for a plugin whose socket is missing or dead."""
         self._searches = 0
-        self._given_up: dict[str, _State] = {}
+        self._given_up: dict[str, State] = {}
         """Containers that have failed for another reason since. Docker keeps the old error if it refuses at once."""
 
     def suspect(self) -> None:
@@ -85,7 +55,7 @@ class Stranded:
             return
         self._searches -= 1
         try:
-            listed = await get_json(self._socket, f"/containers/json?{_EXITED}", list[_Listed]) or []
+            listed = await get_json(self._socket, f"/containers/json?{_EXITED}", list[Listed]) or []
             ours = [one.id for one in listed if any(mount.driver == self._driver for mount in one.mounts or ())]
             self._given_up = {container: state for container, state in self._given_up.items() if container in ours}
             for result in await asyncio.gather(*map(self._start_if_stranded, ours), return_exceptions=True):
@@ -97,7 +67,7 @@ class Stranded:
         await asyncio.sleep(_PAUSE_S)
 
     async def _start_if_stranded(self, container: str) -> None:
-        found = await get_json(self._socket, f"/containers/{container}/json", _Container)
+        found = await get_json(self._socket, f"/containers/{container}/json", Container)
         if found is None or found.state.status != "exited" or found.host_config.restart_policy.name in ("", "no"):
             return
         if not self._is_cause(found.state.error) or self._given_up.get(container) == found.state:

@@ -39,7 +39,8 @@ class Docker:
 
     def record(self, labels=None, **state):
         idle = {"Running": False, "Restarting": False, "ExitCode": 0, "StartedAt": moment(3600)}
-        return {"State": idle | {"FinishedAt": "0001-01-01T00:00:00Z"} | state, "Config": {"Labels": labels}}
+        idle |= {"Status": "running" if state.get("Running") else "exited", "FinishedAt": "0001-01-01T00:00:00Z"}
+        return {"Name": "/app", "State": idle | state, "Config": {"Labels": labels}}
 
     def answer(self, method, path):
         match method, path.split("/")[1:]:
