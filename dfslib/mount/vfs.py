@@ -178,7 +178,7 @@ class VFS:
         self._salvage = Salvage(self._session, self._files, self._tasks, self._names, name)
         self._shared_blocks = SharedBlocks(self._session, self._datanodes)
         self._writeback = MetadataWriteback(
-            self._session, clock, self._tasks, self._files.unclaimed, self._shared_blocks, self._queue_forget,
+            self._session, clock, self._tasks, self._files, self._shared_blocks, self._queue_forget,
             self._names, name,
         )  # fmt: skip
         if options.completes:

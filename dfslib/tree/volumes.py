@@ -17,9 +17,9 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, VolumeInUse
-from dfslib.model import ROOT, FileType, InodeId
+from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.tree import keys, records
-from dfslib.tree.lookup import is_below
+from dfslib.tree.lookup import is_below, path_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.wire.volumes import HOME, Access, VolumeId
 
@@ -251,6 +251,13 @@ def require_unused(txn: ReadTxn, uses: Iterable[Use], refusal: str, may_name: Ma
             f"{refusal}: the volume {volume.name} is in use on {named}. Stop its containers, or cut them off with "
             f"`{volume.command('takeover')}`"
         )
+
+
+def has_volume_below(txn: ReadTxn, directory: Attr) -> bool:
+    """Return whether the path of a volume leads through a subdirectory of this directory."""
+    if directory.nlink <= 2 or (path := path_of(txn, directory.ino)) is None:
+        return False
+    return any(not one.removed_ns and one.subdir.encode().startswith(path + b"/") for one in scan_volumes(txn))
 
 
 def uses_around(txn: ReadTxn, site: Site) -> list[Use]:

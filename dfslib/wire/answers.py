@@ -53,18 +53,23 @@ class Attributes(msgspec.Struct, frozen=True, array_like=True, tag=2):
     @property
     def content(self) -> Content | None:
         """The file's layout, if it is included."""
-        return None if self.extents is None else Content(self.extents, self.holders, self.deferred)
+        return None if self.extents is None else Content(self.extents, self.holders, self.deferred, self.passes)
 
 
 class Content(msgspec.Struct, frozen=True, array_like=True):
     """The layout of one small file, sent with a directory listing (`Entries`).
 
-    It has the file's extents, the datanodes that hold each block, and the data of blocks not yet on a datanode.
+    Its fields are those of `Layout`.
     """
 
     extents: list[Extent]
     holders: dict[BlockId, list[NodeId]]
     deferred: dict[BlockId, bytes]
+    passes: list[str] = []
+
+    def with_attr(self, attr: Attr) -> Attributes:
+        """Return the reply that an open of the file would get."""
+        return Attributes(attr, extents=self.extents, holders=self.holders, deferred=self.deferred, passes=self.passes)
 
 
 class Entries(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -173,19 +178,25 @@ class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):
 
 
 class Numbers(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Namenode to mount: the inode numbers [first, end), reserved for this mount."""
+    """Namenode to mount: the inode numbers [first, end), reserved for this mount.
+
+    A path-scoped mount gets a `receipt`, with which it proves that to another namenode or in a new session.
+    """
 
     first: InodeId
     end: InodeId
+    receipt: bytes = b""
 
 
 class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """Namenode to mount: a batch of buffered operations (`Follow`) was applied.
 
     If `has_room`, the mount may keep buffering writes; otherwise it must send each write before it completes.
+    `receipts` has `Attributes.receipt` for each file that the batch has opened and left open.
     """
 
     has_room: bool
+    receipts: dict[InodeId, str] = {}
 
 
 Result = (

@@ -16,7 +16,7 @@ from dfslib.model import Attr, Entry, InodeId
 Inode = Annotated[InodeId, msgspec.Meta(ge=0)]
 """An inode number from a mount, limited to what fits in a metadata key. msgpack has no integers above 64 bits."""
 ALL_OF_THEM: Final = InodeId(0)
-"""In a `Release`, stands for all exclusive leases of the session."""
+"""In a `Release`, stands for all exclusive leases of the session. In a `Recall`, it asks for all open files."""
 LEASE_S: Final = 1.0
 """For this long after a request that was answered, a mount may rely on its session and its read leases, and apply
 changes under its exclusive ones. A mount that hangs delays a change to what it has read for as long."""

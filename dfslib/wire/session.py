@@ -638,6 +638,9 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 _Count = Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
 """A counter, bounded so that sums of many still fit in JSON numbers."""
 
+RESERVATIONS_MAX: Final = 4
+"""A reservation lasts for more operations than a mount queues, so its unflushed files come from the last two."""
+
 
 class Follow(msgspec.Struct, frozen=True, array_like=True, tag=36):
     """Mount to namenode: flush a batch of buffered operations, to be applied in order and atomically.
@@ -645,12 +648,14 @@ class Follow(msgspec.Struct, frozen=True, array_like=True, tag=36):
     Returns `Followed`. `repeats` identifies earlier attempts of this request in lost sessions, so that it is applied
     only once. For monitoring, `untold` counts the operations still unflushed after these, and `lost` the files with
     errors that no program has been notified of. If only those counts have changed, `steps` is empty.
+    `reserved` holds the mount's latest reservations that have a receipt.
     """
 
     steps: Annotated[list[Step], msgspec.Meta(max_length=STEPS_MAX)]
     repeats: RequestNames = []
     untold: _Count = 0
     lost: _Count = 0
+    reserved: Annotated[list[Numbers], msgspec.Meta(max_length=RESERVATIONS_MAX)] = []
 
 
 class Transferred(msgspec.Struct, frozen=True, array_like=True, tag=40):

@@ -108,7 +108,9 @@ class Parts:
         unsynced = Unsynced(context._replace(min_replicas=1), Repair(context))
         self.writing = Writing(self.service, asking, self.sessions, self.writer, packer, self.deferral, unsynced)
         reading = Reading(self.service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), stand_in)
-        writeback = WritebackRequests(self.engine, self.service, self.sessions, asking, self.deferral, self.writing)
+        writeback = WritebackRequests(
+            self.engine, self.service, self.sessions, asking, self.deferral, self.writing, ReclaimTokens(root_of(b""))
+        )
         receipts = ReclaimTokens(root_of(b""))
         quotas = QuotaGrants(self.engine, self.service, room)
         self.requests = Requests(

@@ -8,10 +8,11 @@ literal path cannot lead anywhere else, so it is only compared.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, Exported, NotFound
-from dfslib.model import ROOT, Entry, InodeId
+from dfslib.model import ROOT, Entry, InodeId, is_in_snapshot
 from dfslib.namenode.operations.by_path.changes import FindWritable
 from dfslib.namenode.operations.by_path.contents import Copied
 from dfslib.namenode.operations.by_path.literal import absolute
@@ -82,6 +83,14 @@ class Bounds:
     def has_name(self, parent: InodeId, name: bytes) -> bool:
         """Return whether a directory entry is in scope or leads to the scope."""
         return self._above.get(parent) == name or self.has(parent)
+
+    def has_file(self, ino: InodeId) -> bool:
+        """Return whether one of a file's names is in scope. That is never so for a file in a snapshot."""
+        for parent, _ in () if is_in_snapshot(ino) else records.scan_names(self._txn, ino):
+            with suppress(NotFound):  # in a removed tree
+                if self.has(parent):
+                    return True
+        return False
 
     def is_above(self, directory: InodeId) -> bool:
         """Return whether `directory` is an ancestor of the scope."""

@@ -5,15 +5,15 @@ An inode out of scope is reported as missing. The mount then looks its name up a
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
-from dfslib.errors import AccessDenied, NoAttribute, NotADirectory, NotFound
-from dfslib.model import InodeId, User
+from dfslib.errors import AccessDenied, NoAttribute, NotADirectory, NotFound, Stale
+from dfslib.model import InodeId
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.permissions import can_search, reaches
-from dfslib.namenode.operations.learned import Learned, Name
+from dfslib.namenode.operations.learned import Learned, Name, needs_lookup
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
     GetAttr,
@@ -21,12 +21,15 @@ from dfslib.namenode.operations.queries import (
     OpenFile,
     ReadDeferred,
     ReadDirectory,
+    ReadFiles,
     ReadLayout,
 )
 from dfslib.security.modes import READ, may
 from dfslib.tree import records
 from dfslib.tree.operations.attributes import NoteAccess
 from dfslib.tree.operations.contents import CopyRange
+from dfslib.tree.operations.mount_requests import Follow
+from dfslib.tree.operations.names import Create
 from dfslib.tree.operations.operation import Operation, Query
 from dfslib.tree.operations.places import ByNumber, Named
 from dfslib.tree.transactions.engine import ReadTxn
@@ -41,7 +44,10 @@ def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principa
     outside the scope.
     """
     bounds = Bounds(txn, who.path)
-    names = [value for field in what.__struct_fields__ if isinstance(value := getattr(what, field), Named)]
+    if isinstance(what, Follow) and who.user is None:
+        _require_batch(txn, bounds, what, learned)
+        return
+    names = _names(what)
     for place in names:
         if not learned.is_open(place.parent) and not reaches(txn, who.user, place.parent):
             raise NotFound
@@ -50,10 +56,42 @@ def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principa
         elif not bounds.has(place.parent):
             raise AccessDenied("this path is outside the token's directory")
     numbers = list(_numbers(what))
-    if not names and not numbers and not isinstance(what, NoteAccess):
+    if not names and not numbers and not isinstance(what, NoteAccess | ReadFiles):
         raise AccessDenied("a token that is limited to a directory cannot run this operation")
     for ino in numbers:
-        _require(txn, bounds, who.user, what, ino, learned)
+        _require(txn, bounds, who, what, ino, learned)
+
+
+def _require_batch(txn: ReadTxn, bounds: Bounds, batch: Follow, learned: Learned) -> None:
+    """Check a write-back batch against the state before it. None of its steps can move anything across the scope.
+
+    Raises Stale for an inode outside the scope, so that an evicted mount stores the change in lost+found.
+    """
+    checked: set[InodeId] = set()
+    for step in batch.steps:
+        operation = step.operation
+        for directory in {place.parent for place in _names(operation)} - checked:
+            if not bounds.has(directory):
+                raise Stale("this directory is outside the token's directory")
+            checked.add(directory)
+        for ino in {*_numbers(operation), step.file} - checked:
+            if not may_flush(txn, bounds, ino, learned.is_open, batch.is_reserved):
+                raise Stale("this file is outside the token's directory")
+        if isinstance(operation, Create):  # it fails, and the batch with it, if the number is in use
+            checked.add(operation.new.ino)
+
+
+def may_flush(
+    txn: ReadTxn, bounds: Bounds, ino: InodeId, is_open: Callable[[InodeId], bool],
+    is_reserved: Callable[[InodeId], bool],
+) -> bool:  # fmt: skip
+    """Return whether a scoped mount's batch may name the inode: it is missing, in scope, open, or an own orphan."""
+    attr = records.find_attr(txn, ino)
+    if attr is None:
+        return True
+    if attr.is_dir:
+        return bounds.has(ino)
+    return is_open(ino) or (bounds.has_file(ino) if attr.nlink else is_reserved(ino))
 
 
 def filter_visible(txn: ReadTxn, who: Principal, names: Sequence[Name], asked: Container[Name]) -> list[Name]:
@@ -72,6 +110,11 @@ def filter_visible(txn: ReadTxn, who: Principal, names: Sequence[Name], asked: C
     return visible
 
 
+def _names(what: Operation | Query[object]) -> list[Named]:
+    """Return the directory entries that an operation or query addresses."""
+    return [value for field in what.__struct_fields__ if isinstance(value := getattr(what, field), Named)]
+
+
 def _numbers(what: Operation | Query[object]) -> Iterator[InodeId]:
     """Yield the inodes that an operation or query addresses by number."""
     if isinstance(what, _OF_ONE):
@@ -79,6 +122,8 @@ def _numbers(what: Operation | Query[object]) -> Iterator[InodeId]:
     elif isinstance(what, ReadDeferred):
         if what.part_of is not None:
             yield what.part_of
+    elif isinstance(what, ReadFiles):
+        yield from what.files
     elif isinstance(what, CopyRange):
         yield what.source.ino
         yield what.target
@@ -91,13 +136,17 @@ def _numbers(what: Operation | Query[object]) -> Iterator[InodeId]:
 
 
 def _require(
-    txn: ReadTxn, bounds: Bounds, user: User | None, what: Operation | Query[object], ino: InodeId, learned: Learned
+    txn: ReadTxn, bounds: Bounds, who: Principal, what: Operation | Query[object], ino: InodeId, learned: Learned
 ) -> None:
     if learned.is_open(ino):
         return
-    attr = records.get_attr(txn, ino)
+    attr, user = records.get_attr(txn, ino), who.user
     if not attr.is_dir:
-        if not learned.leads_to(txn, ino, lambda parent: bounds.has(parent) and can_search(txn, user, parent)):
+        if needs_lookup(who, ino):
+            is_inside = learned.leads_to(txn, ino, lambda parent: bounds.has(parent) and can_search(txn, user, parent))
+        else:
+            is_inside = bounds.has_file(ino)
+        if not is_inside:
             raise NotFound
     elif not bounds.has(ino):
         if not bounds.is_above(ino):

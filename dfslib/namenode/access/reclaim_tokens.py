@@ -4,6 +4,8 @@ A mount with a scoped token presents them after losing its session. The file may
 scope by then, and must stay open anyway. These tokens expire, which limits the use of a stolen one, and mounts renew
 them in time.
 
+A reservation's token proves that a range of inode numbers is the mount's. It gives access to no file.
+
 A lock's token says what was granted and when. After a restart, the later grant wins between conflicting claims.
 """
 
@@ -16,7 +18,7 @@ from typing import Final, NamedTuple
 from dfslib.model import InodeId
 from dfslib.namenode.operations.principal import Principal
 from dfslib.security.keys import Root, RootKey, mac
-from dfslib.wire.session import LOCK_END, SetLock
+from dfslib.wire.session import LOCK_END, Numbers, SetLock
 
 LASTS_S: Final = 7 * 86400
 """A token's lifetime. A mount keeps its open files through a namenode outage that is a few days shorter than this."""
@@ -51,6 +53,14 @@ class ReclaimTokens:
         )
         return is_ours and now_s < int(end, 16)
 
+    def reservation(self, first: InodeId, end: InodeId) -> Numbers:
+        """Return the reserved inode numbers [first, end) with their reclaim token."""
+        return Numbers(first, end, _numbers_receipt(self._root.first, first, end))
+
+    def is_valid_reservation(self, numbers: Numbers) -> bool:
+        expected = (_numbers_receipt(key, numbers.first, numbers.end) for key in self._root.keys)
+        return any(hmac.compare_digest(numbers.receipt, one) for one in expected)
+
     def lock_receipt(self, request: SetLock, grant: LockGrant) -> bytes:
         return _lock_receipt(self._root.first, request, _GRANT.pack(*grant))
 
@@ -63,6 +73,10 @@ class ReclaimTokens:
             return None
         grant = LockGrant(*_GRANT.unpack(packed))
         return grant if claim.flock or (grant.start <= claim.start and min(claim.end, LOCK_END) <= grant.end) else None
+
+
+def _numbers_receipt(key: RootKey, first: InodeId, end: InodeId) -> bytes:
+    return mac(key.of_open_files(), "numbers", str(first), str(end))[:_MAC_BYTES]
 
 
 def _lock_receipt(key: RootKey, request: SetLock, grant: bytes) -> bytes:

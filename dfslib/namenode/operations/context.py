@@ -21,7 +21,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     - `who`: the client, whose rights the `Gate` checks.
     - `by`: an opaque value passed to commit observers.
     - `session`: the mount's session id, if any. The operation raises Stale once that session has ended.
-    - `learned`: the inodes that a path-scoped mount may use by number. If None, such a client may use none.
+    - `learned`: what a mount has looked up and opened. If None, a client with a scope or a uid may use no inode number.
     - `identity`: the id by which a retry is recognized.
     - `holding`: a context manager entered around the operation in the transaction, but not for a recognized retry. If
       it raises, the operation is rolled back. It also applies to the queries of requests by path.

@@ -1,4 +1,4 @@
-"""Tracks the inodes that a path-scoped mount may use by number: those that it looked up inside its scope.
+"""Tracks the inodes that a user's mount may use by number: those that it has looked up.
 
 A name in the scope is not enough: a guessed number would reach files in a directory that may be searched but not
 listed. So the session remembers the names through which it found each inode. They are checked again on every use,
@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dfslib.model import InodeId
+from dfslib.model import InodeId, is_in_snapshot
+from dfslib.namenode.operations.principal import Principal
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import ReadTxn
 
@@ -24,6 +25,15 @@ A mount's `Release` removes none, because it may cross a reply that gives the mo
 
 Name = tuple[InodeId, bytes]
 """A directory and a name in it."""
+
+
+def needs_lookup(who: Principal, ino: InodeId) -> bool:
+    """Return whether the client may use a file by number only after it has looked the file up.
+
+    A token without a uid may list its whole scope, so any name there is enough. But the name index of a snapshot does
+    not say through which directory's snapshot a file is seen.
+    """
+    return who.user is not None or (bool(who.path) and is_in_snapshot(ino))
 
 
 class Learned:

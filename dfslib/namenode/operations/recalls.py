@@ -17,13 +17,15 @@ class Change:
     """Tracks one request's conflicts with the leases of mounts, across all attempts of its transaction.
 
     `by` identifies the caller (`Context.by`). `noted` holds the files and entries that the request is known to change.
-    `was_held` is set once a lease has blocked it.
+    `was_held` is set once a lease has blocked it. `departures` holds the directories that it takes out of the scopes of
+    mounts, by session id.
     """
 
     def __init__(self, by: object) -> None:
         self.by = by
         self.noted: set[Leased] = set()
         self.was_held = False
+        self.departures: dict[str, list[InodeId]] = {}
 
 
 class Held(Exception):

@@ -54,6 +54,7 @@ from dfslib.wire.session import (
     Close,
     Entries,
     Failure,
+    Follow,
     ForClient,
     GetLock,
     Goodbye,
@@ -199,7 +200,7 @@ class SessionRoutes:
         session.version = hello.version
         self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
-        session.leases.may_read = not (who.is_bound or who.gateway)
+        session.leases.may_read, session.leases.scope = who.user is None and not who.gateway, who.path
         restarted, update = session.known_before, self._sessions.send_nodes()
         connection.send(
             Welcome(
@@ -337,7 +338,10 @@ class SessionRoutes:
                 session.connection.abort(b"this namenode can no longer commit")
         except DfsError as error:
             _audit_refusal(session, request, error)
-            if not self._disconnect_unless_leader(session):
+            if isinstance(error, NoToken) and isinstance(request.operation, Follow):
+                if session.connection is not None:  # the mount keeps its changes, and flushes them with a new token
+                    session.connection.abort(b"the token is no longer valid")
+            elif not self._disconnect_unless_leader(session):
                 session.answer(Failure(seq, error.code, error.message))
         except Exception as error:
             log.exception(event("request failed unexpectedly", mount=session.name, operation=request.operation))

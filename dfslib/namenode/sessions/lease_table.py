@@ -53,11 +53,13 @@ class Holder:
         self.renewed_s = now_s
         """The time of its last request."""
         self.may_read = is_unknown
-        """Whether it gets leases above NOTIFY. A scoped token gets none, because each access must be checked."""
+        """Whether it gets leases above NOTIFY. A token with a uid gets none, because each access must be checked."""
+        self.scope: tuple[bytes, ...] = ()
+        """The path that its token is limited to (scopes.py)."""
         self.snapshots_expire_s = now_s + (_SNAPSHOT_WAIT_S if is_unknown else 0.0)
         """The time by which everything that it has cached of snapshots will have expired on the mount."""
         self.is_connected = False
-        self._is_unknown = is_unknown
+        self.is_unknown = is_unknown
         self._inodes: dict[InodeId, Level] = {}
         """The inodes that it may have cached, at NOTIFY or READ."""
         self._entries: dict[InodeId, bool] = {}
@@ -82,7 +84,7 @@ class Holder:
 
     def connect(self) -> None:
         """Record a new connection. The mount has dropped its caches, but must still release its exclusive leases."""
-        self.is_connected, self._is_unknown = True, False
+        self.is_connected, self.is_unknown = True, False
         for leases in (self._inodes, self._entries, self._dropping):
             leases.clear()
 
@@ -108,6 +110,10 @@ class Holder:
     def has_listed(self, directory: InodeId) -> bool:
         return self._entries.get(directory, False)
 
+    def directories(self) -> list[InodeId]:
+        """Return the directories in which it may have cached entries."""
+        return list(self._entries)
+
     def drop(self, inodes: Iterable[InodeId]) -> None:
         """End its notify and read leases on the inodes and their entries."""
         for ino in inodes:
@@ -120,7 +126,7 @@ class Holder:
 
     def read_among(self, items: Iterable[Leased], is_new: Callable[[Name], bool]) -> list[Leased]:
         """Return the files and entries that it may have a read lease on. For a new entry, that is on its absence."""
-        if self._is_unknown:
+        if self.is_unknown:
             return list(items)
         found: list[Leased] = []
         for one in items:
@@ -134,7 +140,7 @@ class Holder:
 
     def caches(self, directory: InodeId, now_s: float) -> bool:
         """Return whether it may still use cached attributes or entries of the directory."""
-        if self._is_unknown:
+        if self.is_unknown:
             return True
         if not self.is_connected and not (self.may_read and now_s < self.expires_s):  # it may not have noticed yet
             return False
@@ -224,9 +230,11 @@ class LeaseTable:
         return _read_recall(claimed) if claimed else None
 
     def claim(
-        self, change: Change, by: Holder | None, written: Written, is_new: Callable[[Name], bool], now_s: float
-    ) -> None:
-        """Claim the items that a transaction has written. `is_new` returns whether an entry was absent before it.
+        self, change: Change, by: Holder | None, written: Written, is_new: Callable[[Name], bool], now_s: float,
+        visible: Callable[[Holder, list[Leased]], list[Leased]] = lambda holder, items: items,
+    ) -> None:  # fmt: skip
+        """Claim the items that a transaction has written. `is_new` returns whether an entry was absent before it, and
+        `visible` returns those items that are in a scoped holder's scope.
 
         Raises Held if a holder other than `by` has a read or exclusive lease on any of them.
         """
@@ -242,7 +250,8 @@ class LeaseTable:
         conflicts: dict[str, list[Leased]] = {}
         for holder in list(self.holders.values()):
             if holder is not by and holder.may_read and now_s < holder.expires_s:
-                for one in holder.read_among(items, is_new):
+                read = holder.read_among(items, is_new)
+                for one in visible(holder, read) if read and holder.scope else read:
                     if holder.id not in self._released.get(one, ()):
                         conflicts.setdefault(holder.id, []).append(one)
         if conflicts:
@@ -252,6 +261,19 @@ class LeaseTable:
             with self._lock:
                 for one in self._released.keys() & items:
                     self._released[one].discard(by.id)
+
+    def scoped_apart_from(self, by: Holder | None) -> list[Holder]:
+        """Return the holders out of whose scopes a change of `by` may move a directory.
+
+        Such a scope lies strictly inside that of `by`, so flushes never wait for each other in a cycle. An unknown
+        holder's scope may not, so a flush does not wait for it.
+        """
+        own, is_flush = ((), False) if by is None else (by.scope, by.flushes > 0)
+        return [
+            one
+            for one in list(self.holders.values())
+            if (not is_flush if one.is_unknown else one.may_read and one.scope and one.scope != own)
+        ]
 
     def recall_read(self, items: Iterable[Leased]) -> Recall:
         """Return the numbered recall of a holder's conflicting read leases."""

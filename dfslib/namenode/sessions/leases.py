@@ -18,11 +18,14 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Change, Held, Leased
 from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S, Holder, LeaseTable, Written
+from dfslib.namenode.sessions.scopes import below, departures, visible_among
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.unreported_opens import UnreportedOpens
 from dfslib.runtime.logs import event
@@ -77,6 +80,22 @@ class Leases:
         if recall is not None and (session := self._sessions.get(holder.id)) is not None:
             session.send(recall)
 
+    def _withhold(self, holder: Holder, recall: Recall) -> None:
+        """Send the recall of claimed items that must precede an answer. It names nothing outside the holder's scope."""
+        if holder.scope and recall.names:
+            try:
+                visible = set(self._engine.read(partial(visible_among, holder=holder, items=recall.names)))
+            except Unavailable:
+                self._disconnect(holder.id, b"this namenode has stopped serving")
+                return
+            recall = replace(recall, names=[name for name in recall.names if name in visible])
+        if recall.names or recall.inodes:
+            self._send(holder, recall)
+
+    def _disconnect(self, session_id: str, reason: bytes) -> None:
+        if (session := self._sessions.get(session_id)) is not None and session.connection is not None:
+            session.connection.abort(reason)
+
     async def _ask(self, holder: Holder, recall: Recall, within_s: float) -> bool:
         """Send a numbered recall, and return whether the mount has released the leases in time.
 
@@ -104,7 +123,7 @@ class Leases:
     def renew(self, session: Session) -> None:
         """Renew a session's leases, because it has sent a request."""
         if (recall := self.table.renew(session.leases, self._monotonic())) is not None:
-            session.send(recall)
+            self._withhold(session.leases, recall)
 
     def handle(self, session: Session, release: Release) -> None:
         holder = session.leases
@@ -126,13 +145,33 @@ class Leases:
         self, session: Session, files: Collection[InodeId], name: Name | None = None, listing: InodeId | None = None
     ) -> None:
         """See `LeaseTable.grant_read`. Call this with no `await` between the lookup and the answer."""
-        self._send(session.leases, self.table.grant_read(session.leases, self._monotonic(), files, name, listing))
+        if (recall := self.table.grant_read(session.leases, self._monotonic(), files, name, listing)) is not None:
+            self._withhold(session.leases, recall)
 
     def require_free(self, txn: Txn, change: Change) -> None:
         def is_new(name: Name) -> bool:
             return txn.before(keys.dentry(*name)) is None
 
-        self.table.claim(change, _holder_of(change.by), written_by(txn.writes), is_new, self._monotonic())
+        def visible(holder: Holder, items: list[Leased]) -> list[Leased]:
+            return visible_among(txn.initial, holder, items)
+
+        by, written = _holder_of(change.by), written_by(txn.writes)
+        self.table.claim(change, by, written, is_new, self._monotonic(), visible)
+        if written.names and (scoped := self.table.scoped_apart_from(by)):
+            self._require_flushed(txn, change, departures(txn, written.names, scoped))
+
+    def _require_flushed(self, txn: Txn, change: Change, departed: Mapping[Holder, list[InodeId]]) -> None:
+        """Raise Held until mounts have flushed the directories that leave their scopes, and reported their opens."""
+        if not departed:
+            return
+        owners = self.table.owners.copy()
+        for holder, tops in departed.items():
+            if held := below(txn, tops, (one for one, owner in owners.items() if owner is holder)):
+                raise Held({}, held)
+        unreported = {one.id: [ALL_OF_THEM] for one in departed if one.scope and one.id not in change.departures}
+        change.departures |= {one.id: tops for one, tops in departed.items() if one.scope}
+        if unreported:
+            raise Held(unreported)
 
     async def recall(self, held: Held, change: Change) -> None:
         if held.directories:
@@ -153,6 +192,15 @@ class Leases:
 
     def over(self, change: Change) -> None:
         self.table.finish(change, self._monotonic())
+        for session_id, tops in change.departures.items():
+            if (holder := self.table.holders.get(session_id)) is not None and self._caches_below(holder, tops):
+                self._disconnect(session_id, b"a directory was moved out of the token's directory")
+
+    def _caches_below(self, holder: Holder, tops: Collection[InodeId]) -> bool:
+        try:
+            return bool(self._engine.read(lambda txn: below(txn, tops, holder.directories())))
+        except Unavailable:
+            return True
 
     async def until_snapshots_expire(self) -> None:
         """Wait until no mount uses what it has cached of snapshots so far. That takes 1.25 s at most."""
@@ -301,8 +349,7 @@ class Leases:
             asyncio.get_running_loop().call_later(left_s, self._expire, holder, late)
             return
         self._opens.went_silent(holder)
-        if (session := self._sessions.get(holder.id)) is not None and session.connection is not None:
-            session.connection.abort(b"idle leases were not released in time")  # no answer may renew them
+        self._disconnect(holder.id, b"idle leases were not released in time")  # no answer may renew them
         self.release(holder, late)
 
     def stop(self) -> None:

@@ -17,6 +17,7 @@ from dfslib.namenode.access.permissions import may_read_open_file
 from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
+    BlockLocations,
     FindUsable,
     GetAttr,
     ListXattrs,
@@ -121,11 +122,11 @@ class Reading:
         return []
 
     def learn_names(self, session: Session, *names: tuple[InodeId, bytes]) -> None:
-        """Look up entries that a scoped session has changed, and allow it to use their inodes by number.
+        """Look up entries that a user's session has changed, and allow it to use their inodes by number.
 
         The mount caches these entries, so it will not look them up itself.
         """
-        for parent, name in names if session.who.is_bound else ():
+        for parent, name in names if session.who.user is not None else ():
             with suppress(NotFound):
                 session.learn(parent, name, self._look(session, GetAttr(Named(parent, name))).ino)
 
@@ -137,7 +138,7 @@ class Reading:
         if request.file and session.leases.may_read and _is_small_file(attr):
             found = self._look(session, ReadFiles([attr.ino], _EXTENTS_WITH_OPEN, _DEFERRED_WITH_LOOKUP))
             for extents, where in found.values():
-                return wire.Attributes(attr, extents=extents, holders=where.holders, deferred=where.deferred)
+                return self._content(session, attr, extents, where).with_attr(attr)
         return wire.Attributes(attr)
 
     def get_attr(self, session: Session, request: wire.GetAttr) -> wire.Attributes:
@@ -165,17 +166,20 @@ class Reading:
 
     def _files(self, session: Session, entries: Sequence[Entry]) -> dict[InodeId, wire.Content]:
         """Return the layouts of the small files among `entries`, as many as fit in a frame with them."""
-        small = [one.attr.ino for one in entries if _is_small_file(one.attr)]
-        found = self._look(session, ReadFiles(small, _EXTENTS_WITH_OPEN))
+        small = {one.attr.ino: one.attr for one in entries if _is_small_file(one.attr)}
+        found = self._look(session, ReadFiles(list(small), _EXTENTS_WITH_OPEN))
         files: dict[InodeId, wire.Content] = {}
         budget_bytes = _ANSWER_BYTES - len(wire.encode(entries))
         for ino, (extents, where) in found.items():
-            content = wire.Content(extents, *where)
+            content = self._content(session, small[ino], extents, where)
             budget_bytes -= len(wire.encode({ino: content}))
             if budget_bytes < 0:
                 break
             files[ino] = content
         return files
+
+    def _content(self, session: Session, attr: Attr, extents: list[Extent], where: BlockLocations) -> wire.Content:
+        return wire.Content(extents, where.holders, *self._narrowed(session, attr, extents, where.deferred))
 
     def layout(self, session: Session, request: wire.GetLayout) -> wire.Layout | None:
         """Return the extents of a file range, or None if there are too many and `long_layout` must read them."""

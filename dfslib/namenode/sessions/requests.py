@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, BadHandle, NotEmpty, NotFound, ReadOnly, Stale, WouldBlock
 from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
+from dfslib.namenode.operations.learned import needs_lookup
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts, Fence
 from dfslib.namenode.sessions.locking.waits import UNLOCK, WRITE
@@ -232,7 +233,7 @@ class Requests:
         its directory, so all leases of the mounts that may have created it are recalled.
         """
         ino, leases = request.ino, self._sessions.leases
-        if session.who.is_bound:  # it can reach only files that it has looked up, which has recalled their directories
+        if needs_lookup(session.who, ino):  # that lookup has recalled the file's directory
             return self._get_attr(session, wire.GetAttr(ino))
         try:
             answer = self._get_attr(session, wire.GetAttr(ino))
@@ -245,7 +246,7 @@ class Requests:
         holders = {one.leases for one in makers if one is not session}
         for _ in range(2 if holders else 0):  # the first flush may create subdirectories, which inherit leases
             held = [one for one, holder in leases.table.owners.items() if holder in holders]
-            await leases.recall_directories(held, session)
+            await leases.recall_directories([one for one in held if self._reading.has(session, one)], session)
         return self._get_attr(session, wire.GetAttr(ino))
 
     def _has_receipt(self, session: Session, request: wire.Open) -> bool:

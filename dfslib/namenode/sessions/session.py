@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from dfslib.model import Attr, BlockId, InodeId, NodeId
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.learned import Learned, Name
+from dfslib.namenode.operations.learned import Learned, Name, needs_lookup
 from dfslib.namenode.operations.once import SessionRequest
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.namenode.sessions.connection import Connection
@@ -87,7 +87,7 @@ class Session:
         self.connection: Connection | None = None
         self.opens: Counter[InodeId] = Counter()
         self.learned: Final = Learned(self.opens.__contains__)
-        """The inodes that it may use by number, if it is scoped to a directory."""
+        """The inodes that it may use by number only because it has looked them up."""
         self.blocks: dict[BlockId, Sequence[NodeId]] = {}
         """Granted blocks that are neither committed nor abandoned, with their datanodes."""
         self._pins: dict[int, tuple[float, Sequence[BlockId]]] = {}
@@ -156,13 +156,13 @@ class Session:
         return [block for _, blocks in self._pins.values() for block in blocks]
 
     def learn(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
-        """Record a lookup by a path-scoped mount, which allows it to refer to the inode by number."""
-        if self.who.is_bound:
+        """Record a lookup, if the mount may refer to the inode by number only after one."""
+        if needs_lookup(self.who, ino):
             self.learned.learn(parent, name, ino)
 
     def follow(self, writes: Writes) -> None:
-        """Update a path-scoped mount's record of known inodes after other clients' writes, which may rename them."""
-        for key, value in writes.items() if self.who.is_bound else ():
+        """Update `learned` after other clients' writes, which may rename its inodes."""
+        for key, value in writes.items() if self.who.user is not None else ():
             if key[:1] == keys.DENTRIES and value is not None:
                 self.learned.follow(keys.parent_of(key), keys.name_of(key), records.decode_dentry(value).ino)
 

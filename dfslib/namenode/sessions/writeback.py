@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import islice
@@ -11,7 +12,10 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, DfsError, InvalidArgument
 from dfslib.model import FileType, InodeId, is_in_snapshot
+from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.clients import require_writing
+from dfslib.namenode.access.inodes import may_flush
+from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.blocks.deferral import Deferral
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.sessions.contexts import Contexts
@@ -21,8 +25,11 @@ from dfslib.namenode.sessions.writing import Writing
 from dfslib.tree import keys, records
 from dfslib.tree.lookup import is_in_tree
 from dfslib.tree.operations.mount_requests import commits_in, followed
+from dfslib.tree.operations.operation import Query
+from dfslib.tree.operations.places import ByNumber
 from dfslib.tree.projects import is_changing
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.volumes import has_volume_below
 from dfslib.wire import session as wire
 from dfslib.wire.open_modes import OpenMode
 
@@ -30,6 +37,18 @@ _NAMES_MAX: Final = 1024
 """A larger directory is leased without its entries, because reading them would take too long."""
 _TARGETS_BYTES: Final = wire.FRAME_MAX // 2
 """Nor are the entries sent if their symbolic links total more than this, because they would not fit in a frame."""
+_NUMBERS_PER_S: Final = 100_000
+"""The rate at which a scoped token may reserve inode numbers. That is faster than its mounts can create files, and too
+slow to use up the cluster's numbers."""
+
+
+class _IsAboveVolume(Query[bool], frozen=True):
+    """Such a directory is not leased: if its holder died, the volume could not be mounted until the session ended."""
+
+    directory: ByNumber
+
+    def read(self, txn: ReadTxn) -> bool:
+        return has_volume_below(txn, records.get_directory(txn, self.directory.ino))
 
 
 def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
@@ -52,19 +71,24 @@ def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
     return wire.Grant(attr, found)
 
 
-def _grant(session_id: str, request: wire.Acquire, txn: Txn) -> wire.Grant:
+def _grant(session: Session, request: wire.Acquire, txn: Txn) -> wire.Grant:
     ino = request.ino
+    if session.who.path and not Bounds(txn, session.who.path).has(ino):  # it was moved during the request
+        return wire.Grant(None)
     grant = _describe(txn, ino, with_names=not request.resume)
     if grant.attr is not None:
-        txn.put(keys.lease(ino), session_id.encode())
+        txn.put(keys.lease(ino), session.id.encode())
     return grant
 
 
 class WritebackRequests:
     def __init__(
         self, engine: MetadataEngine, service: Service, sessions: Sessions, contexts: Contexts, deferral: Deferral,
-        writing: Writing,
+        writing: Writing, reclaim_tokens: ReclaimTokens,
     ) -> None:  # fmt: skip
+        self._reclaim_tokens = reclaim_tokens
+        self._reserved_until_s: dict[str, float] = {}
+        """For each scoped token, when it may reserve inode numbers again."""
         self._writing = writing
         self._deferral = deferral
         self._engine = engine
@@ -77,13 +101,15 @@ class WritebackRequests:
 
         Its entries are read in a transaction, so a concurrent change is either included or waits for a recall.
         """
-        _require_unscoped(session)
+        _require_write_back(session)
         leases, holder, directory = self._sessions.leases, session.leases, request.ino
+        if self._service.look(_IsAboveVolume(ByNumber(directory)), session.looking):  # checks the token and its scope
+            return wire.Grant(None)
         if not (leases.table.resume(holder, directory) if request.resume else await leases.acquire(holder, directory)):
             return wire.Grant(None)
         grant = wire.Grant(None)
         try:
-            grant = await self._engine.transact(partial(_grant, session.id, request), session)
+            grant = await self._engine.transact(partial(_grant, session, request), session)
         finally:
             if grant.attr is None:  # a mount that fails to resume a lease relies on it until it has the answer
                 leases.release(holder, [directory], wire.Level.IDLE if request.resume else wire.Level.READ)
@@ -91,26 +117,32 @@ class WritebackRequests:
         return replace(grant, has_room=self._deferral.allows_write_back)
 
     async def reserve(self, session: Session, seq: int, request: wire.Reserve) -> wire.Numbers:
-        _require_unscoped(session)
+        _require_write_back(session)
+        if session.who.path:
+            now_s = asyncio.get_running_loop().time()
+            due_s = max(now_s, self._reserved_until_s.get(session.who.token, now_s))
+            self._reserved_until_s[session.who.token] = due_s + request.count / _NUMBERS_PER_S
+            await asyncio.sleep(due_s - now_s)
         first, end = await self._engine.transact(lambda txn: records.reserve_inodes(txn, request.count), session)
         session.reserved.append(range(first, end))
-        return wire.Numbers(first, end)
+        return self._reclaim_tokens.reservation(first, end) if session.who.path else wire.Numbers(first, end)
 
     async def follow(self, session: Session, seq: int, request: wire.Follow) -> wire.Followed:
         """Apply a batch of operations that a mount has performed locally in its leased directories.
 
         New directories are leased to that mount, and new files that it has open are recorded as open.
         """
-        _require_unscoped(session)
+        _require_write_back(session)
         session.lost = request.lost
         if not request.steps:
             return wire.Followed(self._deferral.allows_write_back)
         session.unflushed = len(request.steps) + request.untold
         size = _written_bytes(request.steps)
         operation = followed(request.steps, self._deferral.new_id, partial(self._owns, session))
-        made = self._claim(session, request.steps)
-        operation = replace(operation, inherited=made, holder=session.id)
-        opens, closes = _opens_and_closes(request.steps)
+        steps = self._steps_in_scope(session, request) if session.who.path else request.steps
+        made = self._claim(session, steps)
+        operation = replace(operation, inherited=made, holder=session.id, is_reserved=session.has_reserved)
+        opens, closes = _opens_and_closes(steps)
         for ino, mode in opens:
             self._sessions.opened(session, ino)
             self._sessions.sharing.record(session, ino, mode)
@@ -128,12 +160,44 @@ class WritebackRequests:
                 self._sessions.closed(session, ino, 1)
             raise
         session.unflushed = request.untold
-        readable = [step.ino for step in request.steps if isinstance(step.operation, wire.Create | wire.Open)]
+        readable = [step.ino for step in steps if isinstance(step.operation, wire.Create | wire.Open)]
         session.leases.grant(readable, wire.Level.READ)
         for ino, count in closes:
             self._sessions.closed(session, ino, count)
         self._sessions.leases.release(session.leases, list(_removed(request.steps)))
-        return wire.Followed(self._deferral.allows_write_back)
+        return wire.Followed(self._deferral.allows_write_back, self._receipts(session, opens))
+
+    def _steps_in_scope(self, session: Session, request: wire.Follow) -> list[wire.Step]:
+        """Return the steps for which a scoped mount gets opens and leases. Raises AccessDenied.
+
+        The transaction checks the changes. It does not see opens, and checks nothing if the batch was applied before.
+        """
+        for numbers in request.reserved:
+            reserved = range(numbers.first, numbers.end)
+            if reserved not in session.reserved and self._reclaim_tokens.is_valid_reservation(numbers):
+                session.reserved.append(reserved)
+        if not all(session.has_reserved(one.ino) for one in request.steps if isinstance(one.operation, wire.Create)):
+            raise AccessDenied("the inode number of a new file was not reserved for this mount")
+
+        def select(txn: ReadTxn) -> list[wire.Step]:
+            bounds = Bounds(txn, session.who.path)
+
+            def is_allowed(ino: InodeId) -> bool:
+                if records.find_attr(txn, ino) is None:  # another mount may be about to create it
+                    return session.has_reserved(ino)
+                return may_flush(txn, bounds, ino, session.learned.is_open, session.has_reserved)
+
+            granting = (wire.Create, wire.Open)
+            return [one for one in request.steps if not isinstance(one.operation, granting) or is_allowed(one.ino)]
+
+        return self._engine.read(select)
+
+    def _receipts(self, session: Session, opens: Sequence[tuple[InodeId, OpenMode]]) -> dict[InodeId, str]:
+        """Return the reclaim tokens of those files that a scoped mount still has open."""
+        if not session.who.path:
+            return {}
+        now_s = self._service.now_ns() / 1e9
+        return {ino: self._reclaim_tokens.receipt(ino, session.who, now_s) for ino, _ in opens if session.opens[ino]}
 
     def _owns(self, session: Session, directory: InodeId) -> bool:
         return self._sessions.leases.table.owners.get(directory) is session.leases
@@ -209,8 +273,8 @@ def _written_bytes(steps: Sequence[wire.Step]) -> int:
     return sum(sizes)
 
 
-def _require_unscoped(session: Session) -> None:
-    """Raise AccessDenied for a read-only or scoped token. A scoped token's changes must be checked one by one."""
+def _require_write_back(session: Session) -> None:
+    """Raise AccessDenied for a token that is read-only or has a uid. A mount cannot check a user's permissions."""
     require_writing(session.who)
-    if session.who.is_bound or session.who.user is not None:
-        raise AccessDenied("directories are not leased to a token that is limited to a directory or user")
+    if session.who.user is not None:
+        raise AccessDenied("directories are not leased to a token with a uid")

@@ -154,6 +154,7 @@ class Files:
         files = FileService(service, paths, bodies, uploads, moves, lost)
         webdav = WebDavCalls(engine, files, locker, blocks)
         volumes = Volumes(engine, service, self.sessions, stamp, monotonic_s)
+        reclaim_tokens = ReclaimTokens(peers.root)
         session_routes = SessionRoutes(
             self.sessions,
             Requests(
@@ -162,8 +163,8 @@ class Files:
                 contexts,
                 Reading(service, entries, Steps(engine), blocks, trust.part, exported.connection),
                 writing,
-                ReclaimTokens(peers.root),
-                WritebackRequests(engine, service, self.sessions, contexts, deferral, writing),
+                reclaim_tokens,
+                WritebackRequests(engine, service, self.sessions, contexts, deferral, writing, reclaim_tokens),
                 QuotaGrants(engine, service, room),
                 GatewayCalls(engine, files, writing, callers, limits, webdav),
             ),

@@ -76,6 +76,8 @@ class Follow(Operation, frozen=True):
     holder: str = ""
     blocks: Sequence[BlockRef] = ()
     """The new blocks that the steps use. If those steps are skipped, the blocks become garbage."""
+    is_reserved: Callable[[InodeId], bool] = lambda _: False
+    """Whether an inode number was reserved for this mount."""
 
     @property
     def is_long(self) -> bool:

@@ -86,9 +86,7 @@ class InodeCache:
         if (packed := self._layouts.get(ino)) is None:
             return None
         attr, (version, content) = _decode(self._attrs[ino]), _decode_layout(packed)
-        if version != attr.version:
-            return None
-        return Attributes(attr, extents=content.extents, holders=content.holders, deferred=content.deferred)
+        return content.with_attr(attr) if version == attr.version else None
 
     def forget_layout(self, ino: InodeId) -> None:
         self._layouts_bytes -= len(self._layouts.pop(ino, b""))

@@ -16,7 +16,7 @@ from typing import Final
 from dfslib.model import Attr, Entry, InodeId, is_in_snapshot
 from dfslib.vfs.cache.dentries import Name
 from dfslib.vfs.cache.inodes import InodeCache
-from dfslib.wire.session import Content, Level, Recall
+from dfslib.wire.session import ALL_OF_THEM, Content, Level, Recall
 
 _KEPT: Final = 1 << 13
 """At least this many ends of leases of each kind are remembered. An older reply is not cached."""
@@ -104,7 +104,7 @@ class LeaseTable:
 
     def _recall_read(self, recall: Recall) -> Collection[InodeId | None]:
         self._read_recalled = self.advance()
-        moves_directory = False
+        moves_directory = ALL_OF_THEM in recall.inodes
         for ino in recall.inodes:
             self.cache.forget_layout(ino)
         for parent, name in recall.names:

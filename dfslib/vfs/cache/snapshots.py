@@ -79,6 +79,4 @@ class SnapshotCache:
         if not self.left_s(ino):
             return None
         _, attr, _, content = self._leases[ino]
-        if content is None:
-            return None
-        return wire.Attributes(attr, extents=content.extents, holders=content.holders, deferred=content.deferred)
+        return None if content is None else content.with_attr(attr)

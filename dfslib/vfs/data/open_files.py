@@ -75,7 +75,7 @@ class OpenFiles:
         self._files: dict[InodeId, File] = {}
         self._writers: dict[InodeId, Writer] = {}
         self.unclaimed: Final = UnclaimedOpens(session, tasks)
-        self.unreported: Final = UnreportedOpens(session, tasks, self._files, self.unclaimed.close)
+        self.unreported: Final = UnreportedOpens(session, tasks, self._files, self.unclaimed.close, self.keep_receipt)
         self._handles: dict[Handle, OpenFile] = {}
         self._next_handle = 1
         self.states: Final = FileStates(session, self._files, self._writers, leases, kernel, clock)
@@ -210,7 +210,7 @@ class OpenFiles:
             file.synced(file.begin_sync())
         file.keep_receipt(answer.receipt, self._clock.monotonic_s())
         if answer.extents is not None and not changed:
-            file.layouts.learn_whole(self._parts.layout(answer))
+            file.layouts.learn_whole(self._parts.layout(answer, is_cached=not is_reported))
         file.opens += is_reported
         handle = OpenFile(file, mode=OpenMode.DIRECT if answer.direct else open_mode(flags), is_reported=is_reported)
         handle.is_descriptor = flags != os.O_PATH
@@ -329,6 +329,11 @@ class OpenFiles:
         """Mark the cached state of all files, open or closed, as outdated."""
         self._durable.clear()
         self.states.everything_changed()
+
+    def keep_receipt(self, ino: InodeId, receipt: str) -> None:
+        """Store the reclaim token of a file whose open was reported later, if it is still open."""
+        if (file := self._files.get(ino)) is not None:
+            file.keep_receipt(receipt, self._clock.monotonic_s())
 
     async def renew_receipts(self) -> None:
         """Renew some of the day-old reclaim tokens, with which files are reopened at another namenode."""

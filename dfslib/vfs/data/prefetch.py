@@ -12,7 +12,6 @@ from typing import Final
 
 from dfslib.errors import DfsError
 from dfslib.model import Attr, InodeId
-from dfslib.peer.blocks.layout import KnownExtents
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries
@@ -106,5 +105,4 @@ class Prefetcher:
 
     def _expect(self, attr: Attr, content: Content) -> None:
         if attr.size <= _BYTES_MAX:
-            layout = KnownExtents(attr.size, attr.version, content.extents, content.holders, content.deferred)
-            self._reader.expect(layout)
+            self._reader.expect(content.with_attr(attr))

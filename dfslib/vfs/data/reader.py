@@ -341,9 +341,9 @@ class Reader:
             layout, known_to = known
             self._begin_fetching(layout, start, min(end, known_to))
 
-    def expect(self, layout: KnownExtents) -> None:
+    def expect(self, answer: wire.Attributes) -> None:
         """Start fetching all of a file that is not open."""
-        self._begin_fetching(layout, 0, layout.size)
+        self._begin_fetching(self._parts.layout(answer), 0, answer.attr.size)
 
     def _begin_fetching(self, layout: KnownExtents, start: int, end: int) -> None:
         for extent in layout.find(start, end):

@@ -18,7 +18,9 @@ log = logging.getLogger("dfs.open_files")
 
 
 class UnreportedOpens:
-    """`files` holds the open files. `close` closes one of the namenode's opens."""
+    """`files` holds the open files. `close` closes one of the namenode's opens. `keep_receipt` stores a file's
+    reclaim token.
+    """
 
     def __init__(
         self,
@@ -26,7 +28,9 @@ class UnreportedOpens:
         tasks: Tasks,
         files: Mapping[InodeId, File],
         close: Callable[[InodeId], None],
+        keep_receipt: Callable[[InodeId, str], None],
     ) -> None:
+        self._keep_receipt = keep_receipt
         self._session = session
         self._tasks = tasks
         self._files = files
@@ -52,13 +56,15 @@ class UnreportedOpens:
     async def _report(self, ino: InodeId) -> None:
         """Report one open. It goes to a handle that is open when the reply arrives, which may be a newer one."""
         try:
-            await self._session.call(wire.Open(ino), patient=True)  # an abandoned open is closed again
+            answer = await self._session.call(wire.Open(ino), patient=True)  # an abandoned open is closed again
         except NotFound:
             if (file := self._files.get(ino)) is not None:
                 file.fail(Stale("the file was removed while the namenode was unreachable"))
         except DfsError as error:
             log.info(event("cannot report an open file", inode=ino, reason=error))
         else:
+            assert isinstance(answer, wire.Attributes)
+            self._keep_receipt(ino, answer.receipt)
             if (file := self._files.get(ino)) is not None and file.assign_open():
                 file.opens += 1
             else:

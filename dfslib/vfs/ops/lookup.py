@@ -374,7 +374,7 @@ class Lookups:
     async def _find_again(self, ino: InodeId) -> Attr | None:
         """Look an inode up again by the kernel's names for it.
 
-        The namenode accepts an inode number from a path-scoped mount only after a lookup, and forgets those when it
+        The namenode accepts an inode number from a mount with a uid only after a lookup, and forgets those when it
         restarts. The kernel makes no lookup for a file that is itself a mount point.
         """
         for parent, name in self._names.of(ino):

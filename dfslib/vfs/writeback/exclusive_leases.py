@@ -37,6 +37,8 @@ _BUSY_FACTOR: Final = 5
 """It is kept this many times as long while the mount changes other leased directories. A job such as `git gc` returns
 to many of them, and each would cost a commit."""
 _NUMBERS: Final = 4096
+_NUMBERS_S: Final = 86400.0
+"""A reservation is replaced after this long, because its receipt ends with the root key that signed it."""
 _KNOWN_MAX: Final = 100_000
 """With more cached inodes, of about 500 bytes each, all exclusive leases are returned."""
 
@@ -78,6 +80,7 @@ class ExclusiveLeases:
         """Downgraded here; the namenode learns of it after the next flush."""
         self._is_downgrading = False
         self._reserving = False
+        self._reserved_s = 0.0
         self._is_emptying = False
         """The mount has removed a directory and has created no name since."""
         self._connections = self._settled = 0
@@ -205,10 +208,14 @@ class ExclusiveLeases:
             del self.asking[directory]
 
     def keep_numbers(self) -> None:
-        if self._keys.numbers_left < _NUMBERS // 4 and not self._reserving:
-            self._reserving = True
-            self._tasks.spawn(self._reserve(), "reserve numbers")
+        if self._keys.numbers_left < _NUMBERS // 4:
+            self._begin_reserving()
         self.keep_small()
+
+    def _begin_reserving(self) -> None:
+        if not self._reserving:
+            self._reserving, self._reserved_s = True, self._clock.monotonic_s()
+            self._tasks.spawn(self._reserve(), "reserve numbers")
 
     def keep_small(self) -> None:
         """Return all exclusive leases if too many inodes are cached. Call this after adding any."""
@@ -220,6 +227,8 @@ class ExclusiveLeases:
             numbers = await self._session.ask(wire.Reserve(_NUMBERS))
             assert isinstance(numbers, wire.Numbers)
             self._keys.reserve(numbers.first, numbers.end)
+            if numbers.receipt:
+                self._steps.reserved.append(numbers)
         except DfsError as error:
             log.info(event("cannot reserve inode numbers", reason=error))
         finally:
@@ -237,6 +246,8 @@ class ExclusiveLeases:
         Their cached state stays valid until a recall. Call this several times a second.
         """
         now_s = self._clock.monotonic_s()
+        if now_s - self._reserved_s > _NUMBERS_S and self._keys.numbers_left:
+            self._begin_reserving()
         self._idle_since_s = {one: self._idle_since_s.get(one, now_s) for one in self._keys.exclusive}
         is_busy = any(now_s - since_s < _IDLE_S for since_s in self._idle_since_s.values())
         limit_s = _IDLE_S * (_BUSY_FACTOR if is_busy else 1)

@@ -23,10 +23,9 @@ from dfslib.vfs.cache.dentries import Dentries, Name
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
 from dfslib.vfs.writeback.leased_keys import LeasedKeys, NotLeased
-from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, OperationQueue, Uploads
+from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, Opens, OperationQueue, Uploads
 from dfslib.vfs.writeback.quota_shares import QuotaShares
 from dfslib.vfs.writeback.small_files import SmallFiles
-from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens
 from dfslib.wire import session as wire
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.open_modes import OpenMode
@@ -52,7 +51,7 @@ class MetadataWriteback:
         session: SessionClient,
         clock: Clock,
         tasks: Tasks,
-        unclaimed: UnclaimedOpens,
+        opens: Opens,
         uploads: Uploads,
         forget: Callable[[InodeId], object],
         names: Dentries,
@@ -60,10 +59,10 @@ class MetadataWriteback:
     ) -> None:
         self._session = session
         self._clock = clock
-        self._unclaimed = unclaimed
+        self._unclaimed = opens.unclaimed
         self._keys = LeasedKeys(UNFLUSHED_MAX)
         self._contents = SmallFiles()
-        self._steps = OperationQueue(session, tasks, uploads, names, mount)
+        self._steps = OperationQueue(session, tasks, uploads, opens, names, mount)
         self._directories = ExclusiveLeases(session, clock, tasks, self._keys, self._steps, forget)
         self.quotas: Final = QuotaShares()
         self.unflushed: Final = self._steps.growth

@@ -19,6 +19,7 @@ from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
 from dfslib.vfs.cache.dentries import Dentries
 from dfslib.vfs.writeback.replay import Replay, is_truncation, located, paths_of
+from dfslib.vfs.writeback.unclaimed_opens import UnclaimedOpens
 from dfslib.wire import session as wire
 from dfslib.wire.quotas import Amount
 
@@ -51,6 +52,14 @@ class Uploads(Protocol):
         """
 
 
+class Opens(Protocol):
+    @property
+    def unclaimed(self) -> UnclaimedOpens: ...
+
+    def keep_receipt(self, ino: InodeId, receipt: str) -> None:
+        """Store the reclaim token of a file that a flush has left open."""
+
+
 class _Queued(Struct, frozen=True, gc=False):
     """A step, with what a replay or lost+found needs to know about it."""
 
@@ -66,7 +75,10 @@ class _Queued(Struct, frozen=True, gc=False):
 class OperationQueue:
     """The unflushed operations, as `wire.Step`. Implements `replay.Channel`. `mount` is the mount's name."""
 
-    def __init__(self, session: SessionClient, tasks: Tasks, uploads: Uploads, names: Dentries, mount: str) -> None:
+    def __init__(
+        self, session: SessionClient, tasks: Tasks, uploads: Uploads, opens: Opens, names: Dentries, mount: str
+    ) -> None:
+        self._opens = opens
         self._uploads = uploads
         self._may_upload = True
         """False from a failed upload until the queue is empty, so that only one batch waits for it."""
@@ -110,6 +122,8 @@ class OperationQueue:
         """Unexpected errors since the last successful flush."""
         self.losses = 0
         """The total number of steps that have conflicted or were lost."""
+        self.reserved: Final[deque[wire.Numbers]] = deque(maxlen=wire.RESERVATIONS_MAX)
+        """The latest reservations of inode numbers that a flush must prove."""
         self.write_bytes_max = 0
         """The most file content that a new step may carry."""
 
@@ -382,11 +396,15 @@ class OperationQueue:
         `repeats` holds earlier attempts in lost sessions, and receives those of this call.
         """
         repeats = [] if repeats is None else repeats
-        answer = await self._send_with_retries(
-            lambda: wire.Follow(steps, repeats, max(0, len(self._steps) - len(steps)), self.lost), repeats
-        )
+
+        def make() -> wire.Follow:
+            return wire.Follow(steps, repeats, max(0, len(self._steps) - len(steps)), self.lost, list(self.reserved))
+
+        answer = await self._send_with_retries(make, repeats)
         assert isinstance(answer, wire.Followed)
         self.note_space(answer.has_room)
+        for ino, receipt in answer.receipts.items():
+            self._opens.keep_receipt(ino, receipt)
 
     async def request(self, operation: wire.Operation) -> wire.Result:
         return await self._send_with_retries(lambda: operation, [])

@@ -179,6 +179,7 @@ async def attack_from(
             own.append(found.attr.ino)
         assert not is_wrong(operation, found, theirs, above), (operation, found)
         done[type(operation)] += not isinstance(found, str)
+    await client(wire.Goodbye())  # others would wait for its exclusive leases
     assert {wire.Create, wire.Rename, wire.Link, wire.Write, wire.SetAttr, wire.Open, wire.Unlink} <= set(+done)
 
 
@@ -254,11 +255,21 @@ def test_nobody_hears_of_names_that_are_none_of_his_business(make_cluster: MakeC
         there = "/", "/homes", "/private", "/unlisted", "/homes/mine/moved"
         directories = [InodeId(dfs.stat(path).ino) for path in there]
 
+        async def look_up(client: Client) -> None:
+            await client(wire.ReadDirectory(ROOT, b"", 100))
+            for ino in (*directories, InodeId(dfs.stat("/homes/mine").ino)):
+                await client(wire.Lookup(ino, b"name"))
+
         async def heard(token: str) -> set[bytes]:
             async with session(cluster.url, token) as client:
-                for ino in (*directories, InodeId(dfs.stat("/homes/mine").ino)):
-                    await client(wire.Lookup(ino, b"name"))
+                await look_up(client)
                 dfs.mv("/homes/mine/moved", "/private/moved")
+                try:
+                    await client(wire.GetSpace())
+                except AssertionError:  # a mount with leases is disconnected
+                    await client.close()
+                    await client.connect()
+                await look_up(client)
                 made = (
                     "/a",
                     "/homes/b",

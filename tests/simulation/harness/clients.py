@@ -107,9 +107,10 @@ class HttpFiles:
             patience_s = self._tries_s
             if headers and self._world.chance.random() < _HASTY:
                 patience_s = self._world.chance.random() * _HASTE_S
+            shown = headers | self._world.admin
             timeout = aiohttp.ClientTimeout(total=patience_s, sock_connect=2)
             try:
-                async with self._session.request(method, url, data=data, headers=headers, timeout=timeout) as answer:
+                async with self._session.request(method, url, data=data, headers=shown, timeout=timeout) as answer:
                     body = await answer.read()
             except (OSError, aiohttp.ClientError, TimeoutError):
                 self._namenodes.rotate(-1)

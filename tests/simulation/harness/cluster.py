@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar
 
 from dfslib.datanode.node import DataNode
 from dfslib.errors import DfsError, Fenced, InputOutput, NoSpace
+from dfslib.model import ROOT, InodeId
 from dfslib.mount.process.watchdog import report_death
 from dfslib.mount.vfs import VFS
 from dfslib.namenode.node import NameNode
@@ -29,7 +30,7 @@ from dfslib.runtime.serving import RestartProcess, serve_in_loop
 from dfslib.vfs.options import Options
 from dfslib.wire.session import Step
 from tests.simulation.harness.disk import Disk
-from tests.simulation.harness.kernel import Kernel
+from tests.simulation.harness.kernel import Kernel, caller
 from tests.simulation.harness.loop import SimulatedLoop
 from tests.simulation.harness.network import Network
 from tests.simulation.harness.processes import CURRENT, OUTSIDE, Process
@@ -87,6 +88,11 @@ class World:
         self.on_outage: Callable[[], object] = lambda: None
         self.on_loss: Callable[[str, float], object] = lambda mount, since_s: None
         """Told of a mount, and since when its operations may be lost (it has died) or late (it was evicted)."""
+        self.scope = ""
+        """The directory that the tokens of all mounts are limited to. Set it before the cluster begins."""
+        self.mount_token = ""
+        self.admin: dict[str, str] = {}
+        """The header with which HTTP clients authenticate, once the cluster has tokens."""
         self.users: list[object] = []
         """Who has connections that nobody closes; kept, since one that is collected complains."""
         self._context = copy_context()
@@ -284,7 +290,7 @@ class Mount:
         self.is_there.set()
 
     async def _begin(self) -> None:
-        options = Options(8 << 20, 20.0, completes=self._completes)
+        options = Options(8 << 20, 20.0, completes=self._completes, token=self._world.mount_token or None)
         self.vfs = VFS(",".join(self._world.namenodes), self.name, options, self._world.ports_of(self.process))
         self.kernel = Kernel()
         self.kernel.attach(self.vfs)
@@ -319,6 +325,12 @@ class Mount:
             self._world.tell(f"{self.name} {why} with operations unflushed since {self._untold_since_s:.4f}")
             self._world.on_loss(self.name, self._untold_since_s)
 
+    async def directory(self, name: bytes) -> InodeId:
+        """Return a directory in the root. It is created, unless it is the scope and so exists."""
+        if self._world.scope:
+            return (await self._world.run(self.process, self.vfs.lookup(caller(), ROOT, name))).ino
+        return (await self._world.run(self.process, self.vfs.mkdir(caller(), ROOT, name, 0o777))).ino
+
     def pause(self, seconds: float) -> None:
         """As on a host that swaps, or in a VM that migrates."""
         if self.is_there.is_set() and self.process.held is None:
@@ -335,7 +347,7 @@ class Mount:
             self._world.network.lose(self.process, silently=silently)
             self.process.end()
             if not silently:
-                report = report_death(",".join(self._world.namenodes), self.vfs._session._id, "")
+                report = report_death(",".join(self._world.namenodes), self.vfs._session._id, self._world.mount_token)
                 self._world.start(Process(f"{self.name}-watchdog", self.process.ip), report)
             self._world.later(away_s, self._start_again)
 

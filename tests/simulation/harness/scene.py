@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import shutil
+import time
 from collections.abc import AsyncIterable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,8 @@ from typing import Any
 import aiohttp
 
 from dfslib.errors import InvalidArgument
+from dfslib.security.keys import ROOT_FILE, root_of
+from dfslib.security.tokens import operator_token
 from dfslib.wire.messages import ClusterBody, FsckBody, NodeBody, decode
 from tests.cluster.harness.plain_http import Answer
 from tests.simulation.harness.cluster import PORT, Cluster, Server, World
@@ -33,6 +36,8 @@ class Scene:
         for server in scene.cluster.servers:
             server.start()
         await scene.until(scene.all_alive, "the cluster begins")
+        if world.scope:
+            world.mount_token = await scene.token(world.scope)
         return scene
 
     # What is done.
@@ -47,11 +52,20 @@ class Scene:
         **headers: str,
     ) -> Answer:
         """Ask it, or the namenode, and whom that names. Header names have '_' for '-'."""
-        named = {name.replace("_", "-"): value for name, value in headers.items()}
+        named = self.world.admin | {name.replace("_", "-"): value for name, value in headers.items()}
         url = f"http://{(server or self.namenode).process.ip}:{PORT}{path}"
         async with self._http.request(method, url, data=body or None, headers=named) as answer:
             found = {name.lower(): value for name, value in answer.headers.items()}
             return Answer(answer.status, found, await answer.read())
+
+    async def token(self, path: str, ttl_s: int = 10**6) -> str:
+        """Create a token for a directory. From then on, HTTP clients have an admin's."""
+        if not self.world.admin:
+            root = root_of((self.namenode.folder / "db" / ROOT_FILE).read_bytes().strip())
+            operator = f"Bearer {operator_token(root, time.time())}"
+            answer = await self.call("POST", "/cluster/tokens?rights=admin", Authorization=operator)
+            self.world.admin = {"Authorization": f"Bearer {answer.json()['token']}"}
+        return str((await self.call("POST", f"/cluster/tokens?rights=rw&path={path}&ttl={ttl_s}")).json()["token"])
 
     async def write(self, path: str, data: bytes) -> None:
         answer = await self.call("PUT", f"/fs{path}?parents=true", data)

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from asyncio import sleep
 
 import pytest
 
 from dfslib.errors import WouldBlock
-from dfslib.security.keys import ROOT_FILE, root_of
-from dfslib.security.tokens import operator_token
 from dfslib.vfs.filesystem import Lock, LockKind, LockOwner
 from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scenario import scenario
@@ -35,14 +32,6 @@ class Program:
         for _ in range(times):
             await self.lock(WRITE, 5)
             await self.lock(UNLOCK, 5)
-
-
-async def scoped_token(scene):
-    """Return a token like that of a stack's volume agent, which gets no read leases."""
-    root = root_of((scene.namenode.folder / "db" / ROOT_FILE).read_bytes().strip())
-    admin = f"Bearer {operator_token(root, time.time())}"
-    answer = await scene.call("POST", "/cluster/tokens?rights=rw&path=/volumes", Authorization=admin)
-    return answer.json()["token"]
 
 
 async def busy_and_other(scene, token=None):
@@ -107,5 +96,5 @@ async def test_only_the_real_locks_are_reclaimed_after_a_restart(scene):
 
 @scenario(1)
 async def test_volume_with_a_scoped_token_answers_lock_calls(scene):
-    _, other = await busy_and_other(scene, await scoped_token(scene))
+    _, other = await busy_and_other(scene, await scene.token("/volumes"))
     await require_only_real_locks(other)

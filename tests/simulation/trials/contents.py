@@ -15,7 +15,7 @@ from random import Random
 from typing import Final
 
 from dfslib.errors import NoSuchOffset, Stale, Unavailable
-from dfslib.model import ROOT, InodeId
+from dfslib.model import InodeId
 from dfslib.vfs.filesystem import AttrUpdate, Handle, LockOwner
 from tests.simulation.harness.clients import Broken
 from tests.simulation.harness.cluster import Mount
@@ -171,8 +171,8 @@ async def change_contents(simulation: Simulation) -> None:
     mounts = [Mount(world, number, completes=chance.random() < 0.5) for number in range(2)]
     for mount in mounts:
         await mount.start()
-    directory = await world.run(mount.process, mount.vfs.mkdir(caller(), ROOT, b"d", 0o777))
-    programs = [Program(scene, mount, directory.ino, name, chance) for name in _SPANS]
+    directory = await mount.directory(b"d")
+    programs = [Program(scene, mount, directory, name, chance) for name in _SPANS]
     for program in programs:
         await world.run(mount.process, program.create())
     await world.run(mount.process, mount.vfs.syncfs())  # else others may miss the names

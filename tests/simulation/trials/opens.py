@@ -121,8 +121,8 @@ async def count_opens(simulation: Simulation) -> None:
     mounts = [Mount(world, number, completes=one) for number, one in enumerate(chance.choice(_MOUNTS))]
     for mount in mounts:
         await mount.start()
-    directory = await world.run(mounts[0].process, mounts[0].vfs.mkdir(caller(), ROOT, b"d", 0o777))
-    users = [Programs(scene, mount, directory.ino, chance) for mount in mounts]
+    directory = await mounts[0].directory(b"d")
+    users = [Programs(scene, mount, directory, chance) for mount in mounts]
     for _ in range(_ROUNDS):
         await world.run(mounts[0].process, mounts[0].vfs.statfs(ROOT))  # any answer renews its leave
         working = (world.run(one.mount.process, one.work()) for one in users)

@@ -70,7 +70,8 @@ class Orders:
         for _ in range(turns):
             mount = self._chance.choice(self._mounts)
             bad = self._interrupted, self._killed, self._silent, self._paused, self._evicted, self._overtaken
-            turn = self._chance.choice((self._plain, *bad))
+            # a scoped mount would put its lost+found into the tree that is compared
+            turn = self._chance.choice((self._plain, *(bad[:-1] if self._world.scope else bad)))
             self._world.tell(f"the turn of {mount.name}: {turn.__name__[1:]}")
             await turn(mount, Program(self._world, mount, self._tree, self._owners, self._chance))
             await asyncio.sleep(self._chance.choice((0, _RESTED_S, _RESTED_S)))

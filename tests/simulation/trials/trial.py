@@ -34,6 +34,7 @@ from tests.simulation.trials.reads import read_beside_changes
 from tests.simulation.trials.restores import lose_folders
 from tests.simulation.trials.sharing import share_blocks
 from tests.simulation.trials.snapshots import keep_snapshots
+from tests.simulation.trials.tree_programs import TOP
 from tests.simulation.trials.views import compare_views
 from tests.simulation.trials.watchers import watch_changes
 from tests.simulation.trials.workload import Workload
@@ -150,11 +151,20 @@ async def _orders_alone(simulation: Simulation) -> None:
         raise Broken(f"{await scene.check()}")
 
 
+async def _scoped(simulation: Simulation) -> None:
+    """Run one of the lease trials with mounts whose tokens are limited to its directory."""
+    trials = ((_orders_alone, TOP), (_orders_alone, TOP), (count_opens, "d"), (change_contents, "d"))
+    trial, directory = trials[simulation.seed % len(trials)]
+    simulation.world.scope = f"/{directory}"
+    await trial(simulation)
+
+
 TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "any": lambda simulation: Trial(simulation, (1, 1, 3)).run(),
     "group": lambda simulation: Trial(simulation, (3,)).run(),
     "orders": _orders_alone,
     "grants": read_after_grants,
+    "scoped": _scoped,
     "opens": count_opens,
     "locks": contend,
     "contents": change_contents,

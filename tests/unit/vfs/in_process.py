@@ -164,7 +164,9 @@ class InProcess:
         reading = Reading(
             service, Entries(self.engine, Steps(self.engine)), Steps(self.engine), cast(ClusterStatus, None)
         )
-        writeback = WritebackRequests(self.engine, service, self.sessions, asking, self._deferral, writing)
+        writeback = WritebackRequests(
+            self.engine, service, self.sessions, asking, self._deferral, writing, ReclaimTokens(root_of(b""))
+        )
         quotas = QuotaGrants(self.engine, service, Room(self.engine, self.sessions, time.time_ns))
         requests = Requests(
             service,

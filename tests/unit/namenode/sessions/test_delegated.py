@@ -30,12 +30,12 @@ def names(txn: ReadTxn) -> set[bytes]:
 @pytest.mark.parametrize(
     "who",
     [
-        Principal("t", path=(b"mine",)),
+        Principal("t", path=(b"mine",), user=User(1000, 1000, ())),
         Principal("t", user=User(1000, 1000, ())),
         Principal("t", rights=Rights.READ),
     ],
 )
-def test_who_is_not_for_all_of_the_tree_has_nothing_done(who: Principal) -> None:
+def test_token_with_uid_or_read_only_gets_no_write_back(who: Principal) -> None:
     async def scenario() -> None:
         engine = memory_engine()
         await engine.transact(lambda txn: make_root(txn, 1))

@@ -315,7 +315,7 @@ def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     reading = Reading(service, Entries(engine, Steps(engine)), Steps(engine), nobody)
     room = cast(Any, SimpleNamespace(check_space=lambda *_: None))
     deferral = Deferral(engine, room, nobody, lambda: BlockId(1 << 40))
-    writeback = WritebackRequests(engine, service, sessions, asking, deferral, writing)
+    writeback = WritebackRequests(engine, service, sessions, asking, deferral, writing, ReclaimTokens(root_of(b"")))
     quotas = QuotaGrants(engine, service, Room(engine, sessions, time.time_ns))
     return Requests(
         service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), writeback, quotas, NO_GATEWAYS
