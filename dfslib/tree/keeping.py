@@ -4,7 +4,8 @@ The functions that remove names call this module, so no operation can forget it.
 a `Keeper` for the transaction. A mount that applies an operation to its own cache has none, and the version is made
 when the operation is flushed.
 
-Each new version thins those of its name, so a name's history is bounded at every commit.
+Each new version thins those of its name, so a name's history is bounded at every commit. A record repeats the
+directories above it, so nothing is kept in a directory whose path is too long for any request to restore it.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.model import ROOT, Attr, FileType, InodeId
+from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.tree import content, keys, projects, records, versions
 from dfslib.tree.descriptions import carry_description
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
@@ -176,10 +177,11 @@ def _sealed_copy(txn: Txn, file: Attr, parent: InodeId) -> Attr:
 
 
 def _ancestors(keeper: Keeper, ino: InodeId) -> tuple[Ancestor, ...] | None:
-    """Return the directories from the root down to `ino`, or None if it is in a removed tree that is not kept."""
+    """Return the directories from the root down to `ino`, or None if it has no path of a usable length."""
     txn, names = keeper.txn, keeper.names
     found: list[Ancestor] = []
-    while True:
+    length = 0
+    while length < PATH_MAX:
         attr = records.named_attr(txn, ino)
         name = b"" if ino == ROOT else names.get(ino)
         if name is None or (name and txn.get(keys.name(ino, attr.parent, name)) is None):
@@ -190,7 +192,8 @@ def _ancestors(keeper: Keeper, ino: InodeId) -> tuple[Ancestor, ...] | None:
         found.append(Ancestor(ino, name, attr.mode, attr.uid, attr.gid, attr.acl))
         if ino == ROOT:
             return tuple(reversed(found))
-        ino = attr.parent
+        ino, length = attr.parent, length + len(name) + 1
+    return None
 
 
 def _inside(directory: Version) -> tuple[Ancestor, ...]:
@@ -207,7 +210,8 @@ class Reaping:
         self._ino = ino
         state = txn.get(keys.reaped(ino))
         self._heir = _NO_HEIR if state is None else msgspec.msgpack.decode(state, type=InodeId)
-        self._version = None if state is None else versions.find(txn, ino)
+        version = None if state is None else versions.find(txn, ino)
+        self._version = version if version is not None and len(version.path) < PATH_MAX else None
 
     def keep(self, name: bytes, attr: Attr) -> None:
         """Call this before an entry is removed."""

@@ -57,6 +57,7 @@ def nodes(cluster: Cluster) -> list[dict[str, Any]]:
 
 
 @pytest.mark.parametrize("small_cluster", [(0, 1, 2)], indirect=True)
+@pytest.mark.parametrize("settings", [{"DFS_AUTO_SNAPSHOTS": "false"}])
 def test_all_disks_full(small_cluster: Cluster) -> None:
     cluster = small_cluster
     kept = os.urandom(10 * MIB)

@@ -87,7 +87,7 @@ def test_no_version_is_kept_while_automatic_snapshots_are_off(admin):
     admin.ok("PUT", "/schedules/", auto="false")
     admin.remove("/two")
     assert admin.ok("GET", "/schedules/").json()["auto"] is False
-    assert [one["path"] for one in admin.ok("GET", "/history/", deleted="true").json()["versions"]] == ["/one"]
+    assert [one["path"] for one in admin.ok("GET", "/history/", op="deleted").json()["versions"]] == ["/one"]
 
 
 def test_the_root_can_have_a_schedule(admin):

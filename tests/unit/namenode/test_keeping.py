@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfslib.errors import NotFound
-from dfslib.model import ROOT, FileType
+from dfslib.model import PATH_MAX, ROOT, FileType
 from dfslib.namenode.history.schedules.retention import DAY_NS, HOUR_NS, MINUTE_NS, WEEK_NS
 from dfslib.namenode.history.snapshots.check import check
 from dfslib.namenode.history.snapshots.engine import TreeEngine
@@ -257,6 +257,20 @@ async def test_a_name_keeps_its_latest_twenty_and_the_oldest_of_each_day(tree):
             times.append(tree.now_ns)
         await tree.wait(DAY_NS)
     assert [one.time_ns for one in reversed(tree.versions())] == [*times[::30], *times[-20:]]
+
+
+@on_a_tree
+async def test_an_endlessly_nested_tree_is_kept_only_as_far_as_a_path_can_reach(tree):
+    directory = ROOT
+    for _ in range(40):
+        directory = await tree.make(b"d" * 255, None, directory)
+    await tree.make(b"file", parent=directory)
+    tree.now_ns += MINUTE_NS
+    await tree.request(wire.Unlink(directory, b"file"))
+    assert tree.count(keys.VERSIONS) == 0
+    await tree.run(Delete(at("/" + "d" * 255), RemovalKind.TREE))
+    await tree.collect()
+    assert (tree.count(keys.VERSIONS), tree.count(keys.INODES)) == (PATH_MAX // 256, 1)
 
 
 async def expires_after_a_week_despite(tree, jump_ns):
