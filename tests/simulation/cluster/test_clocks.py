@@ -24,7 +24,7 @@ async def append(scene: Scene, data: bytes, request: str) -> int:
     return int(answer.json()["version"])
 
 
-@scenario(DFS_GARBAGE_DELAY="30")
+@scenario(DFS_GARBAGE_DELAY="30", DFS_AUTO_SNAPSHOTS="false")
 async def test_a_jump_changes_nothing(scene: Scene) -> None:
     await scene.write("/log", b"start;")
     for number, offset_s in enumerate((_HOUR_S, -_HOUR_S)):

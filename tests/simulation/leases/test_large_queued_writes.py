@@ -242,7 +242,7 @@ async def write_each(scene: Scene, mount: Mount, directory: InodeId, sizes: Sequ
     await scene.world.run(mount.process, work())
 
 
-@scenario(2, DFS_GARBAGE_DELAY="1")
+@scenario(2, DFS_GARBAGE_DELAY="1", DFS_AUTO_SNAPSHOTS="false")
 async def test_snapshot_keeps_small_files_of_a_shared_block_that_are_rewritten_or_deleted(scene: Scene) -> None:
     own, _, directory = await own_directory(scene)
     await copy(scene, own, directory, sizes := range(10_000, 10_080))

@@ -169,7 +169,7 @@ async def test_a_name_that_a_killed_program_makes_late_takes_no_later_file_with_
     assert await scene.read("/d/f") == b"later"
 
 
-@scenario(1, DFS_GARBAGE_DELAY="5")
+@scenario(1, DFS_GARBAGE_DELAY="5", DFS_AUTO_SNAPSHOTS="false")
 async def test_a_file_that_a_killed_program_removes_late_stays_open_without_a_link(scene: Scene) -> None:
     mount, directory = await mount_with_files(scene, "f")
     vfs = mount.vfs

@@ -23,7 +23,7 @@ from tests.simulation.harness.scenario import scenario
 from tests.simulation.harness.scene import Scene
 from tests.simulation.mounts.test_lost_writes import close, mount_with_directory, write_new
 
-patient = scenario(1, DFS_SESSION_GRACE="100", DFS_GARBAGE_DELAY="5")
+patient = scenario(1, DFS_SESSION_GRACE="100", DFS_GARBAGE_DELAY="5", DFS_AUTO_SNAPSHOTS="false")
 
 
 class Program:
