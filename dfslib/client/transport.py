@@ -29,7 +29,16 @@ from dfslib.client.connections import QUIET_S, Response
 from dfslib.client.results import result_of
 from dfslib.client.retrying import Retries, Timing
 from dfslib.client.sessions import NETWORK_ERRORS, Sender
-from dfslib.errors import AccessDenied, CrossesProjects, DfsError, NoToken, NotPermitted, VolumeInUse
+from dfslib.errors import (
+    AccessDenied,
+    CrossesProjects,
+    DfsError,
+    NoSpace,
+    NoToken,
+    NotPermitted,
+    QuotaExceeded,
+    VolumeInUse,
+)
 from dfslib.runtime.shown_token import ShownToken, TokenSource, authorization
 from dfslib.runtime.tls import ClientTls, why_no_tls
 from dfslib.server_urls import full_urls
@@ -126,8 +135,8 @@ def os_error(
     is_explained = isinstance(error, NoToken | CrossesProjects | VolumeInUse)
     use_message = server_message or error.errno in _VAGUE_ERRNOS or is_explained
     text = error.message if use_message else os.strerror(error.errno)
-    if isinstance(error, AccessDenied | NotPermitted) and text != error.message:
-        text = f"{text}: {error.message}"  # the cause may be the token, which the file's mode does not show
+    if isinstance(error, AccessDenied | NotPermitted | NoSpace | QuotaExceeded) and text != error.message:
+        text = f"{text}: {error.message}"  # only the server knows whether the token is the cause, or what to delete
     if filename is None:
         return OSError(error.errno, text)
     return OSError(error.errno, text, filename, None, filename2)

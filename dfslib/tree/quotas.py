@@ -166,7 +166,7 @@ def _require(project: InodeId, unit: str, more: int, used: int, limit: int | Non
                 f"its snapshots hold {in_snapshots:,} of them: have an administrator delete some or raise the quota"
             )
         error = QuotaExceeded(
-            f"quota exceeded: the project uses {used:,} of {limit:,} {unit}, and this needs {more:,} more; {advice}"
+            f"the project uses {used:,} of its quota of {limit:,} {unit}, and this needs {more:,} more; {advice}"
         )
         error.project = project
         raise error

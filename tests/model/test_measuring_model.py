@@ -16,7 +16,7 @@ from dfslib.namenode.history.snapshots import freeing, numbers, shadows, table
 from dfslib.namenode.history.space import evicting, measuring
 from dfslib.namenode.history.space.meter import Meter
 from dfslib.transfer import block_source
-from dfslib.tree import keys, records
+from dfslib.tree import keeping, keys, records, unlink, versions
 from dfslib.tree.transactions.engine import prefix_end
 from tests.interleaving import chance
 from tests.model.test_snapshots_model import World
@@ -31,6 +31,10 @@ def used_bytes(txn, live_only=False):
 
 def sealed_files(txn):
     return [attr.ino for attr in records.scan_attrs(txn) if attr.is_sealed]
+
+
+def shadowed_files(txn):
+    return [one.parent for one in shadows.scan_all(txn)]
 
 
 def unused_on_disks(txn):
@@ -93,14 +97,35 @@ class EvictingWorld(World):
         super().__init__(dice)
         self.evicted = set()
 
+    async def change(self, fn):
+        def keeping_versions(txn):
+            outer = keeping.KEEPER.set(keeping.Keeper(txn, versions.Author(), self.now_ns, False, lambda _: True))
+            try:
+                return fn(txn)
+            finally:
+                keeping.KEEPER.reset(outer)
+
+        return await super().change(keeping_versions)
+
+    async def finish(self):
+        """Evicting every file must leave nothing that only versions and automatic snapshots hold."""
+        while await self.change(lambda txn: unlink.reap(txn, 99, self.now_ns) + unlink.free_orphans(txn, 99, ())):
+            pass
+        self.evicted.update(files := self.raw.read(sealed_files) + self.raw.read(shadowed_files))
+        await evicting.evict_all(self.raw, files, self.now_ns)
+        await freeing.free_all(self.raw)
+        await self.verify()
+        meter = Meter(self.raw, lambda: 0.0, partial(asyncio.sleep, 0))
+        await meter.refresh()
+        assert meter.usage.held == meter.usage.kept
+
     async def take(self):
         await super().take()
         if self.dice.random() < 0.7:
             await self.raw.transact(lambda txn: table.put(txn, replace(table.read_all(txn)[-1], kind=table.Kind.AUTO)))
 
     async def evict(self):
-        held = self.raw.read(lambda txn: [one.parent for one in shadows.scan_all(txn)])
-        ino = self.dice.choice([*held, *self.raw.read(sealed_files), self.file()])
+        ino = self.dice.choice([*self.raw.read(shadowed_files), *self.raw.read(sealed_files), self.file()])
         self.evicted.add(ino)
         if self.dice.random() < 0.3:  # it is interrupted
             await self.raw.transact(partial(evicting._evict_some, [ino], self.now_ns))

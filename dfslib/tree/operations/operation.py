@@ -13,7 +13,7 @@ from dfslib.model import Attr, User
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 
 T_co = TypeVar("T_co", covariant=True)
-AnyTxn = TypeVar("AnyTxn", Txn, ReadTxn)
+AnyTxn = TypeVar("AnyTxn", bound=ReadTxn)
 
 
 class Done(NamedTuple):

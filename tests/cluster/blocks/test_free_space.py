@@ -79,7 +79,8 @@ def test_df_says_what_fits(on_disks, disks, settings, mib):
 
 
 def test_a_full_cluster_frees_deleted_files_except_those_being_downloaded(on_disks):
-    cluster, data = on_disks([(80, 1), (80, 1)], DFS_REPLICATION="1"), os.urandom(100 * MIB)
+    cluster = on_disks([(80, 1), (80, 1)], DFS_REPLICATION="1", DFS_AUTO_SNAPSHOTS="false")
+    data = os.urandom(100 * MIB)
     with HttpNameNode(cluster.url) as dfs:
         dfs.write_bytes("/big", b"")
         for start in range(0, len(data), 10 * MIB):  # blocks on both datanodes: one of them cannot pin the other's
@@ -105,12 +106,14 @@ def test_a_full_cluster_frees_deleted_files_except_those_being_downloaded(on_dis
 
 
 @pytest.mark.parametrize("disks", [[(60, 1), (60, 1)], [(180, 3)]], ids=["own", "shared"])
-def test_automatic_snapshots_count_as_free_and_refuse_no_write(on_disks, disks):
+def test_versions_count_as_free_and_refuse_no_write(on_disks, disks):
     with HttpNameNode(on_disks(disks).url) as dfs:
         dfs.tee("/old/file", bytes([1]) * 45 * MIB, parents=True)
         dfs.rm("/old", recursive=True)
-        wait_until(lambda: dfs.df().snapshot_bytes == 45 * MIB, "the snapshot is measured")
+        wait_until(lambda: dfs.df().snapshot_bytes == 45 * MIB, "the version is measured")
         assert dfs.df().available / MIB == pytest.approx(60, rel=0.05)
         dfs.write_bytes("/large", bytes([2]) * 25 * MIB)
         assert fill(dfs) == pytest.approx(35, rel=0.15)
-        wait_until(lambda: dfs.snapshots() == [], "the snapshot is deleted")
+        wait_until(lambda: dfs.df().snapshot_bytes == 0, "the version is evicted")
+        with pytest.raises(OSError, match=r"No space left on device: .*delete files"):
+            dfs.write_bytes("/more", bytes(10 * MIB))

@@ -51,6 +51,7 @@ def test_churn_costs_only_its_own_history(tenants):
     for _ in range(12):
         tenants.builds.write_bytes("/builds/image", os.urandom(9 * MIB))
     wait_until(lambda: tenants.history_mib() in ({"/papers": 2, "/builds": n} for n in (27, 36)), "it is measured")
+    assert len(tenants.builds.history("/builds/image").versions) in (4, 5)
     tenants.papers.undelete("/papers/thesis", to="/papers/back")
     tenants.papers.truncate("/papers/back", 1)
     assert "history_evicted" in str(tenants.admin.status().health.findings)
