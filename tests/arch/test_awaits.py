@@ -17,6 +17,7 @@ EXCEPTIONS = {
     ("dfslib/volumes/attachments.py", "_Attachment.is_used"): "it checks afterwards whether a hold was added",
     ("dfslib/volumes/attachments.py", "Attachments._guard"): "a mount that has closed meanwhile may be fenced again",
     ("dfslib/volumes/engine.py", "Introduction.run_once"): "only one periodic task calls it",
+    ("dfslib/tree/lock_clock.py", "Ticker.run_once"): "only one periodic task calls it",
     ("dfslib/namenode/sessions/table.py", "Sessions._mark_overtaken"): "only one periodic task calls it",
     ("dfslib/volumes/migration.py", "Migration.finish"): "it holds the migration's lock",
     ("dfslib/volumes/migration.py", "Migration._import"): "its caller holds the migration's lock",
