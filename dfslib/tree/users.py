@@ -58,6 +58,11 @@ class UserRecord(msgspec.Struct, frozen=True, array_like=True):
     is_disabled: bool = False
     password_hash: str = ""
     identity: Identity | None = None
+    link_digest: bytes = b""
+    """The digest of the unused link to set a password, or empty (namenode/access/logins/links.py)."""
+    link_expires_s: int = 0
+    password_token: str = ""
+    """The id of the login that stands for the password on WebDAV. That record may be gone."""
 
     def __repr__(self) -> str:
         return f"<user {self.name}>"  # keeps the hash out of logs and tracebacks
