@@ -20,8 +20,8 @@ from tests.contract.databases import AS_USER, BINARIES, Postgres, run_tool
 from tests.mount.volume_host import Host
 
 _HERE: Final = Path(__file__).parents[1]
-_SCOPES: Final = ("/volumes", "/")
-"""The agent's default, and the only scope whose mounts get read leases and exclusive leases."""
+_SCOPE: Final = "/volumes"
+"""The scope of an agent's token."""
 _SQLITE_COMMITS: Final = 500
 _ROWS: Final = ("`initdb`", "`pgbench -c 4`", "SQLite commits", "SQLite commits in WAL mode")
 
@@ -66,17 +66,14 @@ def main() -> None:
         host = stack.enter_context(closing(Host(cluster.url, folder / "host")))
         figures: dict[Path, list[list[float]]] = {folder: []}
         with administering(cluster) as dfs:
-            for number, scope in enumerate(_SCOPES):
-                volume = dfs.create_volume(f"bench{number}").name
-                figures[host.mount(volume, token=dfs.create_token(scope).token)] = []
+            figures[host.mount(dfs.create_volume("bench").name, token=dfs.create_token(_SCOPE).token)] = []
         for number in range(args.rounds):
             for place in figures if number % 2 else reversed(figures):
                 figures[place].append(measure(place, folder / "log", args.seconds))
     medians = [map(statistics.median, zip(*rounds, strict=True)) for rounds in figures.values()]
-    print("| | per second on the local disk |", *(f"ratio with a token for `{scope}` |" for scope in _SCOPES))
-    print("|---|---|" + "---|" * len(_SCOPES))
-    for row, base, *rates in zip(_ROWS, *medians, strict=True):
-        print(f"| {row} | {base:,.2f} |", *(f"{rate / base:.2f} |" for rate in rates))
+    print("| | per second on the local disk | ratio on a volume |\n|---|---|---|")
+    for row, base, rate in zip(_ROWS, *medians, strict=True):
+        print(f"| {row} | {base:,.2f} | {rate / base:.2f} |")
 
 
 if __name__ == "__main__":
