@@ -66,7 +66,6 @@ class DeleteBucket(PathOperation, frozen=True):
             raise NotPermitted("this bucket is a link to a directory: remove it with `dfs s3 bucket unlink`")
         require_removable(bucket.path, self.scope)
         _require_no_objects(txn, bucket.attr.ino)
-        buckets.put_settings(txn, bucket.attr.ino, buckets.BucketSettings())
         remove_name(txn, Location(bucket.attr.parent, bucket.path[-1], bucket.attr), RemovalKind.TREE, now_ns)
         return Done(None)
 

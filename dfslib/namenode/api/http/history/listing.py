@@ -156,7 +156,8 @@ class Listing:
                     await asyncio.sleep(0)
                 left, directories = left - share + size.left, directories - 1
                 contents = ContentsBody(files=size.files, bytes=size.bytes, partial=size.is_partial)
-            bodies.append(_body(item, item.removal and self._removal(item.removal, token_names), contents))
+            removal = None if item.removal is None else self._removal(item.removal, token_names)
+            bodies.append(_body(item, removal, contents))
             if len(bodies) % _STEP == 0:
                 await asyncio.sleep(0)
         return bodies

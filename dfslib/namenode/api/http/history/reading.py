@@ -62,7 +62,7 @@ class HistoryReadRoutes:
     ) -> AsyncIterator[list[Difference]]:
         first = versions.snapshot(params.required("from"))
         second = None if params.raw("to") is None else versions.snapshot(params.required("to"))
-        old, new = versions.get(first), second and versions.get(second)
+        old, new = versions.get(first), None if second is None else versions.get(second)
         after = versions.live if new is None else new.attr
         for attr in filter(None, (old.attr, after)):
             if not attr.is_dir:
