@@ -2,7 +2,7 @@
 
 PATH is the path that the version had below DIRECTORY, and the directories along it have the permissions that they had.
 DIRECTORY is the nearest one that still has the same path, and above which nothing has become easier to enter. So
-whoever can reach a version could reach it when it was removed, on a mount too.
+a client that can reach a version could reach it when it was removed, on a mount too.
 
 The numbers have slot 0 (numbers.py) and a version's id. The level says what they stand for:
 

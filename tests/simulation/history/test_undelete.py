@@ -1,4 +1,4 @@
-"""A tree that is removed entry by entry comes back whole, however long that took."""
+"""A tree that was removed slowly comes back whole, and older content never comes back silently."""
 
 from __future__ import annotations
 
@@ -29,10 +29,27 @@ async def remove_slowly(scene, names):
 
 
 @scenario(1)
-async def test_depth_first(scene):
+async def test_slow_removal_depth_first(scene):
     await remove_slowly(scene, ["5", "a/1", "a/2", "a/deep/3", "a/deep", "a", "b/4", "b", ""])
 
 
 @scenario(1)
-async def test_all_files_before_the_directories(scene):
+async def test_slow_removal_of_all_files_before_the_directories(scene):
     await remove_slowly(scene, [*FILES, "a/deep", "a", "b", ""])
+
+
+@scenario(1)
+async def test_undelete_warns_if_the_newest_version_was_evicted(scene):
+    scene.datanodes[0].disk.size_bytes = 20 << 20
+    await scene.write("/f", b"old")
+    await sleep(20)
+    await scene.write("/f", bytes(range(256)) * (12 << 12))
+    assert (await scene.call("DELETE", "/fs/f")).status == 204
+    await sleep(10)
+    await scene.write("/large", bytes(range(256)) * (12 << 12))
+    for target in ("f", "?op=deleted"):
+        [listed] = (await scene.call("GET", f"/history/{target}")).json()["versions"]
+        assert await scene.read(listed["attr"]["path"]) == b"old"
+    assert listed["may_be_older"]
+    assert (await scene.call("POST", "/history/f?op=restore")).json()["may_be_older"]
+    assert await scene.read("/f") == b"old"
