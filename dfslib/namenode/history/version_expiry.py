@@ -28,8 +28,8 @@ class VersionExpiry:
     async def run_once(self) -> None:
         now_ns = self._wall_ns()
         if self._looked_ns is None or abs(now_ns - self._looked_ns) >= _EVERY_NS:
-            await self._expire(now_ns)
             self._looked_ns = now_ns
+            await self._expire(now_ns)
         while self._engine.read(lambda txn: any(records.scan_state(txn, keys.ABANDONED))):
             await self._engine.transact(lambda txn: versions.clear_abandoned(txn, _BATCH))
 
