@@ -328,6 +328,12 @@ class VersionMismatch(Unavailable):
     code = "EVERSION"
 
 
+class RightsChanged(Unavailable):
+    """The client's user has lost a right since the request was authenticated. A retry gets the new rights."""
+
+    code = "ERIGHTS"
+
+
 class NotOpen(Unavailable):
     """A datanode cannot join yet because the namenode has not opened its metadata."""
 

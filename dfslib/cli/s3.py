@@ -33,7 +33,7 @@ def _create_key(args: argparse.Namespace, invocation: Invocation) -> None:
     linked = [] if existed else [bucket.path for bucket in dfs.buckets() if bucket.linked]
     made = dfs.create_s3_key(
         args.path or "/", args.rights or "rw", ttl_s=args.ttl, name=args.name or "", uid=args.uid, gid=args.gid,
-        groups=args.groups or (),
+        groups=args.groups or (), user=args.user,
     )  # fmt: skip
     if not existed and made.path not in linked:  # also with --quiet and --json: the path may be mistyped
         invocation.write_error(

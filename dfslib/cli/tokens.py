@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dfslib.client.results import TokenInfo
 
 _TOKEN: Final = re.compile(r"dfs_([0-9a-f]{8})_.*")
-CREATE_OPTIONS: Final = ("rights", "ttl", "name", "uid", "gid", "groups")
+CREATE_OPTIONS: Final = ("rights", "ttl", "name", "uid", "gid", "groups", "user")
 _ID: Final = whole_number(0, ID_MAX)
 
 
@@ -61,11 +61,15 @@ def add_create_options(parser: argparse.ArgumentParser, kind: str, *, has_admin:
         *([("admin", "create: full access, including administration and tokens")] if has_admin else []),
     ):
         rights.add_argument(f"--{name}", dest="rights", action="store_const", const=name, help=about)
-    parser.add_argument(
+    identity = parser.add_mutually_exclusive_group()
+    identity.add_argument(
+        "--user", metavar="NAME", type=nonempty, help=f"create: the {kind} belongs to this user, and has their rights"
+    )
+    identity.add_argument(
         "--uid",
         metavar="N",
         type=_ID,
-        help="create: act as this user, subject to file owners and modes (default: root)",
+        help="create: act as this uid, subject to file owners and modes (default: root)",
     )
     parser.add_argument("--gid", metavar="N", type=_ID, help="create: primary group (default: same as --uid)")
     parser.add_argument("--groups", metavar="N,N", type=_ids, help="create: supplementary groups")
@@ -89,7 +93,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 def _usage_error(args: argparse.Namespace) -> str:
     """Return a usage error message, or "" if the arguments are valid."""
     if args.action != "create" and any(getattr(args, name) is not None for name in CREATE_OPTIONS):
-        return "--ro, --rw, --admin, --uid, --gid, --groups, --ttl and --name apply only to: dfs token create"
+        return "--ro, --rw, --admin, --user, --uid, --gid, --groups, --ttl and --name apply only to: dfs token create"
     if args.uid is None and (args.gid is not None or args.groups is not None):
         return "--gid and --groups require --uid"
     if args.uid is not None and args.rights == "admin":
@@ -128,6 +132,7 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
         uid=args.uid,
         gid=args.gid,
         groups=args.groups or (),
+        user=args.user,
     )
     if is_new_directory:  # also with --quiet and --json: a typing mistake must not go unnoticed
         invocation.write_error(
@@ -171,7 +176,7 @@ def show(tokens: list[TokenInfo], invocation: Invocation, kind: str, *, as_json:
             [
                 token.access_key or token.id,
                 token.rights,
-                "root" if token.uid is None else f"{token.uid}:{','.join(map(str, (token.gid, *token.groups)))}",
+                _identity(token),
                 on_one_line(token.path),
                 format_time(token.created_s),
                 _expiry(token),
@@ -179,6 +184,12 @@ def show(tokens: list[TokenInfo], invocation: Invocation, kind: str, *, as_json:
             ]
         )
     invocation.lines(align(rows, "lllllll"))
+
+
+def _identity(token: TokenInfo) -> str:
+    if token.user is not None:
+        return token.user
+    return "root" if token.uid is None else f"{token.uid}:{','.join(map(str, (token.gid, *token.groups)))}"
 
 
 def validity(token: TokenInfo) -> str:
@@ -196,6 +207,7 @@ COMMAND = Command(
   dfs token create --admin                      an administrator's token; create this one first
   dfs token create --path /photos --ro --ttl 30d --name tablet
   dfs token create --path /home/web --uid 1000    act as user 1000, subject to file modes
+  dfs token create --user ann --ro              read what ann may read at the time
   export DFS_TOKEN=$(dfs token create --rw)
   dfs token ls
   dfs token revoke 3f2a77c1

@@ -342,29 +342,29 @@ class Administration:
 
     def create_token(
         self, path: RemotePath = "/", rights: str = "rw", *, ttl_s: int | None = None, name: str = "",
-        uid: int | None = None, gid: int | None = None, groups: Sequence[int] = (),
+        uid: int | None = None, gid: int | None = None, groups: Sequence[int] = (), user: str | None = None,
     ) -> NewToken:  # fmt: skip
         """Create a token for the directory tree at `path`. Once a token exists, every client needs one.
 
         `rights` is `ro` (read), `rw` (also change files) or `admin` (everything). `ttl_s` is the lifetime in seconds;
         None means until revoked. With `uid`, the client acts as that user and file permissions apply; otherwise it acts
-        as root. `gid` defaults to `uid`.
+        as root. `gid` defaults to `uid`. With `user`, it has that user's current rights, narrowed by these arguments.
         """
         request = _token_request(
-            routes.TOKENS, path, groups, rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid
+            routes.TOKENS, path, groups, rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid, user=user
         )
         return self.transport.call(request, NewToken)
 
     def create_s3_key(
         self, path: RemotePath = "/", rights: str = "rw", *, ttl_s: int | None = None, name: str = "",
-        uid: int | None = None, gid: int | None = None, groups: Sequence[int] = (),
+        uid: int | None = None, gid: int | None = None, groups: Sequence[int] = (), user: str | None = None,
     ) -> NewS3Key:  # fmt: skip
         """Create an S3 key, with the arguments of `create_token`. It does not make other clients need a token.
 
         `rights` is `ro` or `rw`. If NAME is a linked bucket, the path `/buckets/NAME` means its directory.
         """
         request = _token_request(
-            routes.S3_KEYS, path, groups, rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid
+            routes.S3_KEYS, path, groups, rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid, user=user
         )
         return self.transport.call(request, NewS3Key)
 

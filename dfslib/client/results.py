@@ -528,7 +528,8 @@ class TokenInfo(Result, frozen=True):
 
     `rights` is `ro`, `rw` or `admin`, and applies to the tree at `path`. The client acts as `uid`, `gid` and `groups`,
     or as root if `uid` is None. Times are in seconds since the epoch; `expires_s` is None if it never expires.
-    `access_key` is None unless the token is an S3 key.
+    `access_key` is None unless the token is an S3 key. If it belongs to a `user`, it has that user's current rights,
+    which `rights` and `path` only narrow.
     """
 
     id: str
@@ -541,6 +542,7 @@ class TokenInfo(Result, frozen=True):
     gid: int | None = None
     groups: tuple[int, ...] = ()
     access_key: str | None = None
+    user: str | None = None
 
 
 class NewToken(TokenInfo, frozen=True, kw_only=True):

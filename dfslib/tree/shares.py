@@ -18,8 +18,9 @@ class ShareRecord(msgspec.Struct, frozen=True, array_like=True):
 
     For a file, `ino` is its directory, and `series` identifies the file across saves (shared_names.py).
 
-    `token` is the id of the token that created it, or empty on an open cluster. `token_digest` distinguishes it from
-    a later one with the same id. `max_bytes` is a drop box's limit, and `received_*` all that it has ever received.
+    `token` is the id of the token that created it, or empty for a user's login and on an open cluster. `token_digest`
+    distinguishes it from a later one with the same id. `account` is the id of the user that it belongs to, or 0.
+    `max_bytes` is a drop box's limit, and `received_*` all that it has ever received.
     """
 
     id: str
@@ -35,6 +36,7 @@ class ShareRecord(msgspec.Struct, frozen=True, array_like=True):
     received_bytes: int = 0
     received_files: int = 0
     series: str = ""
+    account: int = 0
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode

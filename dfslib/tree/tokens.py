@@ -7,9 +7,10 @@ from typing import Final
 
 import msgspec
 
-from dfslib.model import Rights, User
+from dfslib.model import Rights, User, UserRole
 from dfslib.tree import keys
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.tree.users import find_user
 
 _REQUIRED: Final = keys.TOKENS
 """The key that marks tokens as required. It outlives the last token, so that the cluster does not become open."""
@@ -25,6 +26,9 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
 
     An S3 key has an `s3_secret`, to verify signatures with. Its digest is empty, so no bearer token matches it.
     `agent` is the node id of the volume agent that the token was issued to.
+
+    `account` is the id of the user that it belongs to, or 0. It then has that user's current rights, which `rights` and
+    `path` only narrow, and `user` is ignored. With `is_login`, share links that are made with it outlive it.
     """
 
     id: str
@@ -37,6 +41,8 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
     user: User | None = None
     s3_secret: str = ""
     agent: str = ""
+    account: int = 0
+    is_login: bool = False
 
     def __repr__(self) -> str:
         return f"<token {self.id}>"  # keeps the secret out of logs and tracebacks
@@ -75,8 +81,13 @@ def scan_tokens(txn: ReadTxn) -> Iterator[TokenRecord]:
 
 def put_token(txn: Txn, token: TokenRecord) -> None:
     if not token.s3_secret:
-        txn.put(_REQUIRED, _HAD_ADMIN if token.rights is Rights.ADMIN or had_admin(txn) else b"")
+        txn.put(_REQUIRED, _HAD_ADMIN if _is_admin(txn, token) or had_admin(txn) else b"")
     txn.put(keys.token(token.id), _encode(token))
+
+
+def _is_admin(txn: ReadTxn, token: TokenRecord) -> bool:
+    user = find_user(txn, token.account) if token.account else None
+    return token.rights is Rights.ADMIN and (user is None or user.role is UserRole.ADMIN)
 
 
 def delete_token(txn: Txn, token_id: str) -> None:

@@ -146,6 +146,7 @@ PARAMETERS: Final = {
     "to": Parameter("path", "the destination path or volume, a link's target, or the second snapshot to compare"),
     "ttl": Parameter("number", "the lifetime in seconds; by default 7 days for a share link, otherwise unlimited"),
     "uid": Parameter("number", "the user id"),
+    "user": Parameter("text", "the name of a user"),
     "upload": Parameter("text", "the id that `op=upload` returned"),
 }
 
@@ -566,7 +567,7 @@ ENDPOINTS: Final = (
         routes.TOKENS,
         "Create a token, and its directory if missing. The secret is returned only once",
         NewTokenBody,
-        ("path", "rights", "ttl", "name", "uid", "gid", "groups"),
+        ("path", "rights", "ttl", "name", "uid", "gid", "groups", "user"),
         statuses=(201,),
     ),
     Endpoint(
@@ -583,7 +584,7 @@ ENDPOINTS: Final = (
         routes.S3_KEYS,
         "Create an S3 key, and its directory if missing. The secret is returned only once",
         NewS3KeyBody,
-        ("path", "rights", "ttl", "name", "uid", "gid", "groups"),
+        ("path", "rights", "ttl", "name", "uid", "gid", "groups", "user"),
         statuses=(201,),
     ),
     Endpoint(Who.CLIENT, "GET", routes.SHARES, "List your share links, or all of them for an admin", SharesBody),

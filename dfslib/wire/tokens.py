@@ -10,7 +10,7 @@ class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
 
     `path` is the directory it is scoped to. `uid`, `gid` and `groups` are the identity it acts as; without `uid` it
     acts as root. Times are seconds since the epoch; if `expires_s` is None, it never expires. `access_key` is
-    set only for an S3 key.
+    set only for an S3 key. `user` is the name of the user that it belongs to, whose rights it only narrows.
     """
 
     id: str
@@ -23,6 +23,7 @@ class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
     gid: int | None = None
     groups: tuple[int, ...] = ()
     access_key: str | None = None
+    user: str | None = None
 
 
 class NewTokenBody(TokenBody, frozen=True):
@@ -49,12 +50,14 @@ class LoginBody(msgspec.Struct, frozen=True):
 
     `status` is `valid`; `open` if no token is needed; `missing`, `expired` or `unknown` (revoked or never issued) if
     one is; or `unchecked` while the namenode cannot read its tokens. `namenode` is the state of the metadata, or
-    `leaderless`. `token` is None unless a valid token was sent; the cluster's key does not count as one.
+    `leaderless`. `token` is None unless a valid token was sent; the cluster's key does not count as one. For a
+    user's token it has the user's current rights and ids, and `directories` are those that the token reaches now.
     """
 
     status: str
     namenode: str
     token: TokenBody | None = None
+    directories: list[str] | None = None
 
 
 class TokensBody(msgspec.Struct, frozen=True):

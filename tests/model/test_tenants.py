@@ -16,6 +16,7 @@ from dfslib.namenode.operations.by_path.changes import Copy, Delete, FindWritabl
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
 from dfslib.namenode.operations.queries import GetAttr, ListXattrs
+from dfslib.namenode.operations.scope import Scope
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
@@ -104,7 +105,7 @@ def test_nothing_of_the_other_changes_or_is_told() -> None:
         await service.run(MakeDirectories(parse_target("/mine"), DEFAULT_DIRECTORY), Context(who=THE_CLUSTER))
         token = TokenRecord("00000001", b"", Rights.WRITE, (b"mine",), 1)
         await engine.transact(lambda txn: put_token(txn, token))
-        context = Context(who=Principal(token.id, token.rights, token.path))
+        context = Context(who=Principal(token.id, token.rights, Scope.at(token.path)))
         yours_ino = engine.read(GetAttr(ByPath(parse_target("/yours"), followed)).read).ino
         before = engine.read(lambda txn: below(txn, yours_ino))
         for _ in range(OPERATIONS):

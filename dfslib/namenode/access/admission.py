@@ -236,7 +236,7 @@ def payer_of(request: web.Request) -> str:
     """
     who = principal_of(request)
     if who.link:
-        return f"links:{who.token or ANONYMOUS}"
+        return f"links:{who.token or who.account or ANONYMOUS}"
     return "" if _is_admin(who) or who.gateway else who.token or rate_limit_key(request.remote or "")
 
 

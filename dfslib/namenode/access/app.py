@@ -16,13 +16,16 @@ from aiohttp import web
 from msgspec.structs import asdict, replace
 
 from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound, NoToken
-from dfslib.model import ID_MAX, Rights, User
+from dfslib.model import ID_MAX, Rights, User, UserRole
 from dfslib.namenode.access.admission import not_open, shown_token
-from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.clients import DISABLED, Clients
 from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_path
+from dfslib.namenode.access.principals import of_token
 from dfslib.namenode.access.setup import USED, SetupCode
+from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.history.snapshots.engine import change_tree
+from dfslib.namenode.operations.principal import Principal
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
@@ -34,6 +37,7 @@ from dfslib.tree.create import make_directories
 from dfslib.tree.lookup import TreePath, resolve
 from dfslib.tree.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.tree.users import find_user, get_user
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
@@ -102,7 +106,7 @@ class TokenRoutes:
 
         def insert(txn: Txn) -> TokenRecord:
             path = _through_bucket_link(txn, wanted.path)
-            _prepare(txn, path, wanted.user, self._clock.wall_ns())
+            _prepare(txn, replace(wanted, path=path), self._clock.wall_ns())
             while True:
                 token_id, secret = new_s3_key(self._chance.randbytes(S3_KEY_BYTES))
                 if find_token(txn, token_id) is None:
@@ -113,7 +117,7 @@ class TokenRoutes:
 
         record = await self._engine.transact(partial(change_tree, insert))  # it may create directories
         log.info(event("S3 key created", token=record.id, rights=record.rights, path=_text(record.path)))
-        body = NewS3KeyBody(secret_key=record.s3_secret, **asdict(_body(record)))
+        body = NewS3KeyBody(secret_key=record.s3_secret, **asdict(self._body(record)))
         return answer_json(body, 201, {"Cache-Control": "no-store"})
 
     def _requested(self, params: Params) -> TokenRecord:
@@ -121,7 +125,18 @@ class TokenRoutes:
         path, rights = params.directory("path"), _rights(params)
         name = _name((params.raw("name") or b"").decode("utf-8", "replace"))
         now_s, ttl = self._clock.wall_ns() // 10**9, params.number("ttl", 1, _TTL_MAX)
-        return TokenRecord("", b"", rights, path, now_s, None if ttl is None else now_s + ttl, name, _user(params))
+        wanted = TokenRecord("", b"", rights, path, now_s, None if ttl is None else now_s + ttl, name, _user(params))
+        if (owner := params.text("user")) is None:
+            return wanted
+        if params.raw("uid") is not None:
+            raise InvalidArgument("give either 'user' or 'uid': a user's token acts with the user's uid and groups")
+        user = self._engine.read(partial(get_user, name=owner))
+        if rights is Rights.ADMIN and user.role is not UserRole.ADMIN:
+            raise InvalidArgument(f"{user.name} is not an admin, so the token cannot have admin rights")
+        return replace(wanted, account=user.id)
+
+    def _body(self, token: TokenRecord) -> TokenBody:
+        return self._engine.read(partial(token_body, token=token))
 
     async def _issue(self, wanted: TokenRecord, *, for_setup_code: bool = False) -> web.Response:
         def insert(txn: Txn) -> tuple[str, TokenRecord]:
@@ -131,7 +146,8 @@ class TokenRoutes:
 
         text, record = await self._engine.transact(partial(change_tree, insert))  # it may create directories
         log.info(event("token created", token=record.id, rights=record.rights, path=_text(record.path)))
-        return answer_json(NewTokenBody(token=text, **asdict(_body(record))), 201, {"Cache-Control": "no-store"})
+        body = NewTokenBody(token=text, **asdict(self._body(record)))
+        return answer_json(body, 201, {"Cache-Control": "no-store"})
 
     async def revoke(self, request: web.Request) -> web.Response:
         """Revoke one token by `id` or access key, or all tokens for `path`. Raises NotFound if none matches."""
@@ -192,14 +208,14 @@ class TokenRoutes:
 
     def _answer_list(self) -> web.Response:
         def read(txn: ReadTxn) -> list[TokenBody]:
-            return [_body(token) for token in scan_tokens(txn)]
+            return [token_body(txn, token) for token in scan_tokens(txn)]
 
         return answer_json(TokensBody(self._engine.read(read)))
 
 
 def insert_token(txn: Txn, wanted: TokenRecord, chance: Random, now_ns: int) -> tuple[str, TokenRecord]:
     """Create and store a token, and its directory. If the transaction is retried, this creates a different token."""
-    _prepare(txn, wanted.path, wanted.user, now_ns)
+    _prepare(txn, wanted, now_ns)
     while True:
         text = new_token(chance.randbytes(TOKEN_BYTES))
         token = read_token(text)
@@ -236,22 +252,47 @@ def _describe(shown: str, clients: Clients, namenode: str) -> LoginBody:
         return LoginBody("expired" if known else "unknown" if is_token(shown) else "missing", namenode)
     if not (who.token or who.is_trusted):
         return LoginBody("open", namenode)
-    return LoginBody("valid", namenode, None if known is None else _body(known))
+    directories = [_text(one) for one in who.scope.directories] if who.account else None
+    return LoginBody("valid", namenode, None if known is None else _as_used(known, who), directories)
 
 
-def _prepare(txn: Txn, path: tuple[bytes, ...], user: User | None, now_ns: int) -> None:
+def _as_used(token: TokenRecord, who: Principal) -> TokenBody:
+    """Describe a token with the rights that it has now, which for a user's token depend on the user."""
+    return _body(replace(token, rights=who.rights, user=who.user), who.account_name)
+
+
+def _prepare(txn: Txn, token: TokenRecord, now_ns: int) -> None:
     """Before a token is added, delete long-expired ones, check the limit, and create the token's directory."""
-    known = list(scan_tokens(txn))
+    known, path, user = list(scan_tokens(txn)), token.path, token.user
     for old in known:
         if old.expires_s is not None and old.expires_s < now_ns // 10**9 - _KEEP_EXPIRED_S:
             delete_token(txn, old.id)
     if len(known) >= _TOKENS_MAX:
         raise InvalidArgument(f"the cluster has reached its limit of {_TOKENS_MAX} tokens: revoke some first")
+    if token.account:
+        if (who := of_token(txn, token)) is None:
+            raise InvalidArgument(f"cannot create the token, because {DISABLED}")
+        if who.is_member:
+            _require_reachable(txn, who, path)
+            return
     name = path[1].decode("latin-1") if len(path) > 1 and path[0] == BUCKETS else ""
     if is_bucket_name(name) and find_bucket(txn, name) is None:
         with suppress(Exists):  # something else has its name, which is reported below
             create_bucket(txn, name, now_ns, user if len(path) == 2 else None)
     _require_directory(txn, path, now_ns)
+
+
+def _require_reachable(txn: ReadTxn, member: Principal, path: tuple[bytes, ...]) -> None:
+    """Check the path of a member's token. It is not created, because that would bypass the member's permissions."""
+    assert member.user is not None
+    if not member.scope.directories:
+        raise InvalidArgument(f"the path is outside the directories of {member.account_name}", _text(path))
+    try:
+        attr = resolve(ReadView(txn, member.user, by_number=False), TreePath(path, is_literal=True)).attr
+    except (NotFound, NotADirectory):
+        attr = None
+    if attr is None or not attr.is_dir:
+        raise NotFound("a member's token needs an existing directory, without symbolic links: create it", _text(path))
 
 
 def _through_bucket_link(txn: ReadTxn, path: tuple[bytes, ...]) -> tuple[bytes, ...]:
@@ -303,7 +344,12 @@ def _text(path: tuple[bytes, ...]) -> str:
     return exact_text(b"/" + b"/".join(path))[0]
 
 
-def _body(token: TokenRecord) -> TokenBody:
+def token_body(txn: ReadTxn, token: TokenRecord) -> TokenBody:
+    user = find_user(txn, token.account) if token.account else None
+    return _body(token, "" if user is None else user.name)
+
+
+def _body(token: TokenRecord, user_name: str) -> TokenBody:
     return TokenBody(
         id=token.id,
         name=token.name,
@@ -315,4 +361,5 @@ def _body(token: TokenRecord) -> TokenBody:
         gid=None if token.user is None else token.user.gid,
         groups=() if token.user is None else token.user.groups,
         access_key=access_key_of(token.id) if token.s3_secret else None,
+        user=user_name or None,
     )

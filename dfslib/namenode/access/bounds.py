@@ -1,25 +1,26 @@
-"""Confines a path-scoped token to its directory, wherever symbolic links or `..` lead.
+"""Confines a client to the directories of its scope, wherever symbolic links or `..` lead.
 
 Paths are resolved just as the operation resolves them, in the same transaction, and every step is checked. In the
-ancestors of its directory, the token sees only the names that lead there, so it cannot learn what else exists. A
-literal path cannot lead anywhere else, so it is only compared.
+ancestors of those directories, the client sees only the names that lead there, so it cannot learn what else exists.
+A literal path cannot lead anywhere else, so it is only compared.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, Exported, NotFound
-from dfslib.model import ROOT, Entry, InodeId, is_in_snapshot
+from dfslib.model import ROOT, Entry, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.operations.by_path.changes import FindWritable
 from dfslib.namenode.operations.by_path.contents import Copied
 from dfslib.namenode.operations.by_path.literal import absolute
 from dfslib.namenode.operations.queries import GetAttr
+from dfslib.namenode.operations.scope import Directory, Scope
 from dfslib.namenode.operations.snapshots import RestorePart
 from dfslib.tree import keys, records
-from dfslib.tree.lookup import Location
+from dfslib.tree.lookup import Location, TreePath, resolve
 from dfslib.tree.operations.names import Create, MakeDirectories
 from dfslib.tree.operations.operation import Operation, Query
 from dfslib.tree.operations.places import ByNumber, ByPath, Named, followed
@@ -31,28 +32,26 @@ _ALLOWED_ON_ANCESTORS: Final = (GetAttr, FindWritable)
 
 
 class Bounds:
-    """A ReadTxn that raises AccessDenied if a name is looked up outside the scope, which is the directory `path`."""
+    """A ReadTxn that raises AccessDenied if a name is looked up outside the scope."""
 
-    def __init__(self, txn: ReadTxn, path: Sequence[bytes]) -> None:
+    def __init__(self, txn: ReadTxn, scope: Scope) -> None:
         self._txn = txn
-        self._above: dict[InodeId, bytes] = {}
-        """The ancestors of the scope, each with the name of its child that leads there."""
-        self._top: InodeId | None = ROOT
-        """The scope's directory, or None if it does not exist."""
+        self._above: dict[InodeId, set[bytes]] = {ROOT: set()} if scope.is_limited else {}
+        """The ancestors of the scope, each with the names of its children that lead there."""
         self._inside: set[InodeId] = set()
-        """A cache of directories known to be in scope."""
+        """The scope's directories that exist, and a cache of those below them."""
         self.last: InodeId | None = None
         """The directory of the latest lookup."""
-        for name in path:
-            self._above[self._top] = name
-            dentry = records.get_dentry(txn, self._top, name)
-            attr = records.find_attr(txn, dentry.ino) if dentry else None
-            if attr is None or not attr.is_dir:
-                self._top = None
-                break
-            self._top = attr.ino
-        if self._top is not None:
-            self._inside.add(self._top)
+        for path in scope.directories:
+            here = ROOT
+            for name in path:
+                self._above.setdefault(here, set()).add(name)
+                dentry = records.get_dentry(txn, here, name)
+                if dentry is None or dentry.type is not FileType.DIRECTORY:
+                    break
+                here = dentry.ino
+            else:
+                self._inside.add(here)
 
     @property
     def number(self) -> int:
@@ -69,7 +68,7 @@ class Bounds:
         return self._txn.scan(start, end)
 
     def has(self, directory: InodeId) -> bool:
-        """Return whether `directory` is the scope or lies below it."""
+        """Return whether `directory` is one of the scope's or lies below one."""
         visited: list[InodeId] = []
         here = directory
         while here not in self._inside:
@@ -82,7 +81,7 @@ class Bounds:
 
     def has_name(self, parent: InodeId, name: bytes) -> bool:
         """Return whether a directory entry is in scope or leads to the scope."""
-        return self._above.get(parent) == name or self.has(parent)
+        return name in self._above.get(parent, ()) or self.has(parent)
 
     def has_file(self, ino: InodeId) -> bool:
         """Return whether one of a file's names is in scope. That is never so for a file in a snapshot."""
@@ -96,14 +95,25 @@ class Bounds:
         """Return whether `directory` is an ancestor of the scope."""
         return directory in self._above
 
+    def ancestor_entries(self, directory: InodeId) -> list[Entry] | None:
+        """Return the entries that lead to the scope, in order, or None if `directory` is not one of its ancestors."""
+        if (names := self._above.get(directory)) is None:
+            return None
+        found = ((name, records.get_dentry(self._txn, directory, name)) for name in sorted(names))
+        return [
+            Entry(name, records.get_attr(self._txn, dentry.ino))
+            for name, dentry in found
+            if dentry is not None and dentry.type is FileType.DIRECTORY
+        ]
+
     def has_attr(self, location: Location) -> bool:
         """Return whether a location is in scope. A file is judged by the directory in which it was found."""
         attr = location.attr
         return self.has(attr.ino if attr is not None and attr.is_dir else location.parent)
 
 
-def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence[bytes]) -> None:
-    """Raise AccessDenied if an operation or query touches anything outside the directory `path`.
+def require_within(txn: ReadTxn, what: Operation | Query[object], scope: Scope) -> None:
+    """Raise AccessDenied if an operation or query touches anything outside the scope.
 
     An inode that is addressed by number and not by path counts as outside.
     """
@@ -121,18 +131,25 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], path: Sequence
     for field, place in places.items():
         if place.target.path.is_literal:
             names = absolute(txn, place.target)
-            is_shown = isinstance(what, Query) and what.shows_ancestors and is_inside(path, names)
-            if not (is_shown or is_inside(names, path)):
+            if (top := scope.top_of(names)) is not None:
+                is_within = top != names or not _is_replaced(txn, top)
+            else:
+                is_within = isinstance(what, Query) and what.shows_ancestors and scope.is_below(names)
+            if not is_within:
                 raise AccessDenied("this path is outside the token's directory")
             continue
         with place.naming():
             is_changed = field != "inode" and not isinstance(what, RestorePart)  # it never replaces a directory there
-            _require_place(Bounds(txn, path), what, place, is_changed=is_changed)
+            _require_place(Bounds(txn, scope), what, place, is_changed=is_changed)
 
 
-def is_inside(path: Sequence[bytes], top: Sequence[bytes]) -> bool:
-    """Return whether a literal path is `top` or lies below it."""
-    return tuple(path[: len(top)]) == tuple(top)
+def _is_replaced(txn: ReadTxn, directory: Directory) -> bool:
+    """Return whether another type of file has taken the name of one of the scope's directories."""
+    try:
+        attr = resolve(txn, TreePath(directory, is_literal=True)).attr
+    except DfsError:  # the request will fail with the same error
+        return False
+    return attr is not None and not attr.is_dir
 
 
 def _require_place(bounds: Bounds, what: Operation | Query[object], place: ByPath, *, is_changed: bool) -> None:
@@ -159,20 +176,3 @@ def _require_place(bounds: Bounds, what: Operation | Query[object], place: ByPat
             return  # an ancestor of the scope, or nothing at all
     if not is_within:
         raise AccessDenied("this path is outside the token's directory")
-
-
-def ancestor_entries(txn: ReadTxn, path: Sequence[bytes], directory: InodeId) -> list[Entry] | None:
-    """Return the entries that a token scoped to `path` may see in an ancestor of its scope, or None if `directory` is
-    not an ancestor and needs no filter.
-    """
-    here = records.get_directory(txn, ROOT)
-    for name in path:
-        dentry = records.get_dentry(txn, here.ino, name)
-        found = records.find_attr(txn, dentry.ino) if dentry else None
-        is_there = found is not None and found.is_dir
-        if here.ino == directory:
-            return [Entry(name, found)] if found is not None and is_there else []
-        if found is None or not is_there:
-            return None
-        here = found
-    return None

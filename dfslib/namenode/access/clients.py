@@ -8,15 +8,19 @@ from collections.abc import Callable, Container, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
-from dfslib.errors import AccessDenied, NoToken, NotPermitted
+from msgspec.structs import replace
+
+from dfslib.errors import AccessDenied, NoToken, NotPermitted, RightsChanged
 from dfslib.model import NodeId, Rights
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.inodes import filter_visible, require_learned
+from dfslib.namenode.access.principals import maker_of, of_token
 from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.operations.by_path.changes import FindWritable
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
+from dfslib.namenode.operations.scope import Scope
 from dfslib.runtime.logs import event
 from dfslib.security.keys import Root
 from dfslib.security.modes import READ, require
@@ -29,6 +33,7 @@ from dfslib.tree.operations.operation import Done, Operation, Query
 from dfslib.tree.shares import ShareRecord, find_share, is_in_place
 from dfslib.tree.tokens import TokenRecord, are_required, find_token, had_admin
 from dfslib.tree.transactions.engine import MetadataReader, ReadTxn, Txn
+from dfslib.tree.users import find_user
 from dfslib.wire.shares import ShareKind
 
 log = logging.getLogger("dfs.access")
@@ -36,6 +41,7 @@ T = TypeVar("T")
 
 HOW: Final = "run `dfs login HOST`; over plain HTTP, send `Authorization: Bearer TOKEN`"
 _READ_ONLY: Final = "the token is read-only"
+DISABLED: Final = "its user is disabled or was removed: ask an administrator"
 _NO_LINK: Final = "this link is wrong or has ended: ask its sender for a new one"
 
 
@@ -112,11 +118,8 @@ class Clients:
             share = None if key is None else find_share(txn, key.id)
             if key is None or share is None or not hmac.compare_digest(share.digest, key.digest):
                 raise AccessDenied(_NO_LINK)
-            if not self.is_live(txn, share):
-                raise AccessDenied(_NO_LINK)
             rights = Rights.WRITE if share.kind is ShareKind.UPLOAD else Rights.READ
-            scope = _scope_of(txn, share.token)
-            return Principal(share.token, rights, scope.path, scope.user, link=share.id)
+            return replace(self._maker(txn, share), rights=rights, link=share.id)
 
         return self._engine.read(find)
 
@@ -129,29 +132,38 @@ class Clients:
         def find(txn: ReadTxn) -> Principal:
             if who.link:
                 share = self.share_of(txn, who)
-                return Principal(share.token, Rights.READ, share.path, _scope_of(txn, share.token).user, link=share.id)
+                return replace(self._maker(txn, share), rights=Rights.READ, scope=Scope.at(share.path), link=share.id)
             try:
                 self.require_valid(txn, who)
+                return replace(self._current(txn, who), rights=Rights.READ)
             except NoToken as error:  # a 401 would ask the client to log in to the datanode
                 raise AccessDenied(error.message) from None
-            scope = _scope_of(txn, who.token)
-            return Principal(who.token, Rights.READ, scope.path, scope.user)
 
         return self._engine.read(find)
 
     def share_of(self, txn: ReadTxn, who: Principal) -> ShareRecord:
         """Return the link that `who` has used. Raises AccessDenied if it no longer works."""
         share = find_share(txn, who.link)
-        if share is None or not self.is_live(txn, share) or not is_in_place(txn, share):
+        if share is None or not is_in_place(txn, share):
             raise AccessDenied(_NO_LINK)
+        maker = self._maker(txn, share)
+        if who.account:
+            _require_covered(maker, who)
         return share
 
+    def _maker(self, txn: ReadTxn, share: ShareRecord) -> Principal:
+        """Return the current rights of a link's maker. Raises AccessDenied if the link does not work now."""
+        maker = maker_of(txn, share) if self.is_live(txn, share) else None
+        if maker is None:
+            raise AccessDenied(_NO_LINK)
+        return maker
+
     def is_live(self, txn: ReadTxn, share: ShareRecord) -> bool:
-        """Return whether a link has not expired and its maker still has access."""
-        if self._wall_ns() >= share.expires_s * 10**9:
+        """Return whether a link has not ended for good. One whose user has lost access works again if that returns."""
+        if self._wall_ns() >= share.expires_s * 10**9 or (share.account and find_user(txn, share.account) is None):
             return False
         if not share.token:
-            return not self._needs_token(txn)
+            return bool(share.account) or not self._needs_token(txn)
         maker = find_token(txn, share.token)
         return maker is not None and maker.digest == share.token_digest and not self._has_expired(maker)
 
@@ -184,7 +196,7 @@ class Clients:
     def _find(self, txn: ReadTxn, shown: str) -> Principal:
         known = _record_of(txn, shown)
         if known is not None and not self._has_expired(known):
-            return Principal(known.id, known.rights, known.path, known.user)
+            return _of_enabled(txn, known)
         if shown and self._needs_token(txn):
             raise NoToken(f"this token {'has expired' if known else 'is not known, or was revoked'}; {HOW}")
         return ANYBODY
@@ -195,7 +207,8 @@ class Clients:
     def require_valid(self, txn: ReadTxn, who: Principal) -> None:
         """Raise NoToken if `who` lacks a required token, or has one that is revoked or expired.
 
-        Raises AccessDenied for a share link that no longer works.
+        Raises AccessDenied for a share link that no longer works, and RightsChanged if `who` has more rights than its
+        user has now.
         """
         if who.is_trusted:
             return
@@ -215,18 +228,29 @@ class Clients:
             raise NoToken(f"this token was revoked; {HOW}")
         if self._has_expired(known):
             raise NoToken(f"this token has expired; {HOW}")
+        if who.account:
+            _require_covered(_of_enabled(txn, known), who)
+
+    def _current(self, txn: ReadTxn, who: Principal) -> Principal:
+        """Return the current rights of a client whose token, if it has one, is valid. Raises NoToken."""
+        known = find_token(txn, who.token) if who.token else None
+        return ANYBODY if known is None else _of_enabled(txn, known)
 
     def check(self, who: Principal) -> None:
         """Raise NoToken if `who` lacks a required token, or if its token is now revoked or expired."""
         self._engine.read(partial(self.require_valid, who=who))
 
     def is_valid(self, who: Principal) -> bool:
-        """Return whether `who` has a valid token or needs none."""
+        """Return whether `who` has a valid token or needs none, and has the same rights as its user has now."""
+
+        def is_current(txn: ReadTxn) -> bool:
+            self.require_valid(txn, who)
+            return not who.account or self._current(txn, who).sees_the_same_as(who)
+
         try:
-            self.check(who)
-        except NoToken:
+            return self._engine.read(is_current)
+        except (NoToken, RightsChanged):
             return False
-        return True
 
     def visible_names(self, who: Principal, names: Sequence[Name], asked: Container[Name]) -> Sequence[Name]:
         """Return those changed directory entries of which the client `who` may be notified.
@@ -243,8 +267,8 @@ class Clients:
             raise AccessDenied(_READ_ONLY)
         if context.learned is not None and who.is_bound:
             require_learned(txn, what, who, context.learned)
-        elif who.path:
-            require_within(txn, what, who.path)
+        elif who.scope.is_limited:
+            require_within(txn, what, who.scope)
         if who.user is not None and isinstance(what, CopyRange):  # a copy reads its source
             require(who.user, records.get_attr(txn, what.source.ino), READ)
 
@@ -266,10 +290,16 @@ class Clients:
         return query.read(txn if user is None else ReadView(txn, user, by_number=context.learned is not None))
 
 
-def _scope_of(txn: ReadTxn, token_id: str) -> TokenRecord | Principal:
-    """Return a token's record, for its path and user, or ANYBODY if there is none. Check its validity separately."""
-    found = find_token(txn, token_id) if token_id else None
-    return ANYBODY if found is None else found
+def _of_enabled(txn: ReadTxn, token: TokenRecord) -> Principal:
+    """Return a token's current rights. Raises NoToken if its user is disabled, even if no token is needed."""
+    if (who := of_token(txn, token)) is None:
+        raise NoToken(f"this token cannot be used, because {DISABLED}")
+    return who
+
+
+def _require_covered(current: Principal, earlier: Principal) -> None:
+    if not current.covers(earlier):
+        raise RightsChanged("the user's rights have changed during the request: try again")
 
 
 def _record_of(txn: ReadTxn, shown: str) -> TokenRecord | None:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from dfslib.errors import AccessDenied, ConditionFailed, DfsError, Exported, NotADirectory, NotFound
 from dfslib.model import FileType, format_etag
-from dfslib.namenode.access.bounds import Bounds, is_inside
+from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.operations.by_path.literal import any_entry, existing_object, existing_resource, place_of
 from dfslib.namenode.operations.by_path.locks import Locks
@@ -40,7 +40,7 @@ class Preconditions(NamedTuple):
         The headers are compared with the state before it, but its own errors take precedence (RFC 9110, 13.2.1).
         """
         who = self.who
-        seen = Bounds(txn, who.path) if who.path and not self.target.path.is_literal else txn
+        seen = Bounds(txn, who.scope) if who.scope.is_limited and not self.target.path.is_literal else txn
         if who.user is not None:
             seen = ReadView(seen, who.user, by_number=False)
         if self.clauses and not any(self._holds(seen, clause) for clause in self.clauses):
@@ -83,7 +83,7 @@ class Preconditions(NamedTuple):
     def _state(self, txn: ReadTxn, name: Name | None) -> tuple[str | None, set[str]]:
         """Return a resource's ETag and lock tokens. One that the client cannot reach has none."""
         place = None if name is None or not name.is_from_root else place_of(name, any_entry)
-        if place is not None and self.locks is not None and is_inside(place.target.path.names, self.who.path):
+        if place is not None and self.locks is not None and self.who.scope.contains(place.target.path.names):
             with suppress(AccessDenied, Exported, NotFound, NotADirectory):
                 location = place.entry(txn)
                 attr = location.attr

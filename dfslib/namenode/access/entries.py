@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.access.bounds import ancestor_entries
+from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.steps import Steps
 from dfslib.security.modes import LIST, may, require
@@ -28,17 +28,17 @@ class Entries:
         found = self.ancestor_entries(directory.ino, who)
         if found is None:
             return self._steps.list_entries(directory.ino, after, limit)
-        return _once([entry for entry in found if entry.name > after])
+        return _once([entry for entry in found if entry.name > after][:limit])
 
     def may_list(self, directory: Attr, who: Principal) -> bool:
         """Return whether the directory's mode lets `who` list it."""
         return may(who.user, directory, LIST)
 
     def ancestor_entries(self, directory: InodeId, who: Principal) -> list[Entry] | None:
-        """Return the entries that a path-scoped token may see in an ancestor of its scope, or None if no filter
-        applies.
-        """
-        return self._engine.read(lambda txn: ancestor_entries(txn, who.path, directory)) if who.path else None
+        """Return the entries that a client may see in an ancestor of its scope, or None if no filter applies."""
+        if not who.scope.is_limited:
+            return None
+        return self._engine.read(lambda txn: Bounds(txn, who.scope).ancestor_entries(directory))
 
 
 async def _once(page: list[Entry]) -> AsyncIterator[list[Entry]]:

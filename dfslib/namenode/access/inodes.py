@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import AccessDenied, NoAttribute, NotADirectory, NotFound, Stale
-from dfslib.model import InodeId
+from dfslib.model import InodeId, is_in_snapshot
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.permissions import can_search, reaches
 from dfslib.namenode.operations.learned import Learned, Name, needs_lookup
@@ -43,7 +43,7 @@ def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principa
     Raises NotFound for an inode that the session has not reached through permitted names, and AccessDenied for a name
     outside the scope.
     """
-    bounds = Bounds(txn, who.path)
+    bounds = Bounds(txn, who.scope)
     if isinstance(what, Follow) and who.user is None:
         _require_batch(txn, bounds, what, learned)
         return
@@ -52,7 +52,9 @@ def require_learned(txn: ReadTxn, what: Operation | Query[object], who: Principa
         if not learned.is_open(place.parent) and not reaches(txn, who.user, place.parent):
             raise NotFound
         if isinstance(what, GetAttr):
-            place.entry(bounds)  # in an ancestor, only the name that leads to the scope is visible
+            found = place.entry(bounds).attr  # in an ancestor, only the directories that lead to the scope are visible
+            if found is not None and not found.is_dir and bounds.is_above(place.parent):
+                raise NotFound
         elif not bounds.has(place.parent):
             raise AccessDenied("this path is outside the token's directory")
     numbers = list(_numbers(what))
@@ -99,7 +101,7 @@ def filter_visible(txn: ReadTxn, who: Principal, names: Sequence[Name], asked: C
 
     In a directory that it may search but not list, these are only the names that it has looked up (`asked`).
     """
-    bounds = Bounds(txn, who.path)
+    bounds = Bounds(txn, who.scope)
     visible: list[Name] = []
     for parent, name in names:
         with suppress(NotFound, NotADirectory):  # the directory is gone, which is notified under its own name
@@ -135,10 +137,20 @@ def _numbers(what: Operation | Query[object]) -> Iterator[InodeId]:
                 yield value.ino
 
 
+def _is_withdrawn(txn: ReadTxn, bounds: Bounds, ino: InodeId) -> bool:
+    """Return whether a user may no longer use an inode merely because it is open. Unlike a token, a user can lose a
+    directory. A file without a name is in none, and stays usable.
+    """
+    if is_in_snapshot(ino):
+        return True
+    attr = records.find_attr(txn, ino)
+    return attr is not None and attr.nlink > 0 and not (bounds.has(ino) if attr.is_dir else bounds.has_file(ino))
+
+
 def _require(
     txn: ReadTxn, bounds: Bounds, who: Principal, what: Operation | Query[object], ino: InodeId, learned: Learned
 ) -> None:
-    if learned.is_open(ino):
+    if learned.is_open(ino) and not (who.account and _is_withdrawn(txn, bounds, ino)):
         return
     attr, user = records.get_attr(txn, ino), who.user
     if not attr.is_dir:

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from dfslib.errors import BlockGone, DfsError, FileTooLarge, NotFound
 from dfslib.model import Extent
-from dfslib.namenode.access.bounds import is_inside
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.access.conditions import Preconditions
 from dfslib.namenode.access.limits import Limits
@@ -209,7 +208,7 @@ def _paths_of(call: _Call, who: Principal, txn: ReadTxn) -> list[TreePath]:
     if isinstance(call, wire.ListBuckets):
         return [TreePath([BUCKETS])]
     paths = (literal.absolute(txn, place_of(name, literal.any_entry).target) for name in _names_of(call))
-    return [TreePath(path) for path in paths if is_inside(path, who.path) or is_inside(who.path, path)]
+    return [TreePath(path) for path in paths if who.scope.overlaps(path)]
 
 
 def _names_of(call: _Call) -> Iterator[wire.Name]:

@@ -33,7 +33,7 @@ def needs_lookup(who: Principal, ino: InodeId) -> bool:
     A token without a uid may list its whole scope, so any name there is enough. But the name index of a snapshot does
     not say through which directory's snapshot a file is seen.
     """
-    return who.user is not None or (bool(who.path) and is_in_snapshot(ino))
+    return who.user is not None or (who.scope.is_limited and is_in_snapshot(ino))
 
 
 class Learned:

@@ -2,37 +2,46 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
 import msgspec
 
-from dfslib.errors import AccessDenied
 from dfslib.model import NodeId, Rights, User
+from dfslib.namenode.operations.scope import WHOLE, Scope
 from dfslib.wire.routes import KEY_CLIENT
 
 
 class Principal(msgspec.Struct, frozen=True):
     """An authenticated client.
 
-    `token` is its token's id, or empty without one. `path` holds the components of the directory it is scoped to, and
-    is empty for the whole tree. `user` is None for root. If `is_trusted`, the client has the root key or is a server of
-    the cluster, and needs no token. `gateway` is the node id of a gateway, which may use files only for its clients.
-    `link` is the id of the share link that the client has used; the other fields then derive from the link's maker.
+    `token` is its token's id, or empty without one. `scope` holds the directories that it may use. `user` is None for
+    root. If `is_trusted`, the client has the root key or is a server of the cluster, and needs no token. `gateway` is
+    the node id of a gateway, which may use files only for its clients. `link` is the id of the share link that the
+    client has used; the other fields then derive from the link's maker.
+
+    `account` is the id of the user that its credential belongs to, or 0. The other fields are then that user's rights
+    at the time of the request (access/principals.py).
     """
 
     token: str = ""
     rights: Rights = Rights.ADMIN
-    path: tuple[bytes, ...] = ()
+    scope: Scope = WHOLE
     user: User | None = None
     is_trusted: bool = False
     gateway: NodeId = NodeId("")
     link: str = ""
+    account: int = 0
+    account_name: str = ""
 
     @property
     def is_bound(self) -> bool:
         """Whether a path scope or a user identity restricts the files that the client may access."""
-        return bool(self.path) or self.user is not None
+        return self.scope.is_limited or self.user is not None
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the client is a user who is not an admin."""
+        return bool(self.account) and self.user is not None
 
     @property
     def label(self) -> str:
@@ -40,14 +49,25 @@ class Principal(msgspec.Struct, frozen=True):
         return KEY_CLIENT if self.is_trusted else self.token
 
     @property
-    def within(self) -> bytes:
-        """The scope as an absolute path; empty for the whole tree."""
-        return b"".join(b"/" + name for name in self.path)
-
-    @property
     def bounds(self) -> bytes:
-        """The scope and user in one value; empty if unrestricted."""
-        return self.within if self.user is None else self.within + b"\0" + self.numbers
+        """A value that clients share if one may take over the other's open files; empty if unrestricted.
+
+        That is the scope and uid or, because a user's rights change, the user's id.
+        """
+        if self.account:
+            return b"account %d" % self.account
+        within = b"".join(self.scope.paths)
+        return within if self.user is None else within + b"\0" + self.numbers
+
+    def sees_the_same_as(self, other: Principal) -> bool:
+        return self.scope == other.scope and self.user == other.user
+
+    def covers(self, earlier: Principal) -> bool:
+        """Return whether this user still has all directories and groups that it had as `earlier`."""
+        now, then = self.user, earlier.user
+        if now is not None and (then is None or now.uid != then.uid or set(then.all_groups) - set(now.all_groups)):
+            return False
+        return self.scope.covers(earlier.scope)
 
     @property
     def numbers(self) -> bytes:
@@ -63,9 +83,3 @@ class Principal(msgspec.Struct, frozen=True):
 ANYBODY: Final = Principal()
 """An anonymous client. It may do everything until the first token is created, and nothing after that."""
 THE_CLUSTER: Final = Principal(is_trusted=True)
-
-
-def require_removable(path: Sequence[bytes], scope: Sequence[bytes]) -> None:
-    """Raise AccessDenied if a literal path is the root, a token's directory `scope`, or one of its ancestors."""
-    if tuple(scope[: len(path)]) == tuple(path):
-        raise AccessDenied("the root, or the directory that the token is limited to, cannot be removed")

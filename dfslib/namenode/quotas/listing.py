@@ -49,7 +49,7 @@ def _describe(txn: ReadTxn, found: Sequence[tuple[InodeId, ProjectRecord]], who:
     bodies = []
     for project, record in found:
         names = _names_of(txn, project, paths)
-        if names is None or names[: len(who.path)] != who.path[: len(names)] or not reaches(txn, who.user, project):
+        if names is None or not who.scope.overlaps(names) or not reaches(txn, who.user, project):
             continue
         path, path_bytes = exact_text(b"/" + b"/".join(names))
         usage, state = record.usage, _STATES[projects.find_phase(txn, project)]

@@ -18,6 +18,7 @@ from dfslib.errors import (
     InvalidArgument,
     NoToken,
     NotPermitted,
+    RightsChanged,
     Stale,
     TooManyLocks,
     Unavailable,
@@ -200,7 +201,7 @@ class SessionRoutes:
         session.version = hello.version
         self._note_time(session, hello.time_ms)
         session.who, session.payer, session.address = who, payer, request.remote or ""
-        session.leases.may_read, session.leases.scope = who.user is None and not who.gateway, who.path
+        session.leases.may_read, session.leases.scope = who.user is None and not who.gateway, who.scope
         restarted, update = session.known_before, self._sessions.send_nodes()
         connection.send(
             Welcome(
@@ -295,7 +296,9 @@ class SessionRoutes:
             result = self._requests.look(session, request.operation)
         except DfsError as error:
             _audit_refusal(session, request, error)
-            if not self._disconnect_unless_leader(session):
+            if isinstance(error, RightsChanged) and not session.who.gateway:
+                _reconnect(session)
+            elif not self._disconnect_unless_leader(session):
                 session.send(Failure(seq, error.code, error.message))
             return
         if result is not None:
@@ -338,7 +341,9 @@ class SessionRoutes:
                 session.connection.abort(b"this namenode can no longer commit")
         except DfsError as error:
             _audit_refusal(session, request, error)
-            if isinstance(error, NoToken) and isinstance(request.operation, Follow):
+            if isinstance(error, RightsChanged) and not session.who.gateway:
+                _reconnect(session)
+            elif isinstance(error, NoToken) and isinstance(request.operation, Follow):
                 if session.connection is not None:  # the mount keeps its changes, and flushes them with a new token
                     session.connection.abort(b"the token is no longer valid")
             elif not self._disconnect_unless_leader(session):
@@ -361,6 +366,12 @@ class SessionRoutes:
         if session.connection is not None:
             session.connection.abort(b"this namenode has stopped serving")
         return True
+
+
+def _reconnect(session: Session) -> None:
+    """Make a mount reconnect. It drops its caches, and sends its unanswered requests again with its new rights."""
+    if session.connection is not None:
+        session.connection.abort(b"the user's rights have changed")
 
 
 def _may_wait(request: Request) -> bool:

@@ -21,6 +21,7 @@ import msgspec
 from dfslib.model import InodeId, is_in_snapshot
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Change, Held, Leased
+from dfslib.namenode.operations.scope import WHOLE
 from dfslib.wire.leases import LEASE_S, SNAPSHOT_LEASE_S, Level, Recall
 
 LEASE_WAIT_S: Final = LEASE_S * 1.25
@@ -54,8 +55,8 @@ class Holder:
         """The time of its last request."""
         self.may_read = is_unknown
         """Whether it gets leases above NOTIFY. A token with a uid gets none, because each access must be checked."""
-        self.scope: tuple[bytes, ...] = ()
-        """The path that its token is limited to (scopes.py)."""
+        self.scope = WHOLE
+        """The directories that its token is limited to (scopes.py)."""
         self.snapshots_expire_s = now_s + (_SNAPSHOT_WAIT_S if is_unknown else 0.0)
         """The time by which everything that it has cached of snapshots will have expired on the mount."""
         self.is_connected = False
@@ -251,7 +252,7 @@ class LeaseTable:
         for holder in list(self.holders.values()):
             if holder is not by and holder.may_read and now_s < holder.expires_s:
                 read = holder.read_among(items, is_new)
-                for one in visible(holder, read) if read and holder.scope else read:
+                for one in visible(holder, read) if read and holder.scope.is_limited else read:
                     if holder.id not in self._released.get(one, ()):
                         conflicts.setdefault(holder.id, []).append(one)
         if conflicts:
@@ -268,11 +269,11 @@ class LeaseTable:
         Such a scope lies strictly inside that of `by`, so flushes never wait for each other in a cycle. An unknown
         holder's scope may not, so a flush does not wait for it.
         """
-        own, is_flush = ((), False) if by is None else (by.scope, by.flushes > 0)
+        own, is_flush = (WHOLE, False) if by is None else (by.scope, by.flushes > 0)
         return [
             one
             for one in list(self.holders.values())
-            if (not is_flush if one.is_unknown else one.may_read and one.scope and one.scope != own)
+            if (not is_flush if one.is_unknown else one.may_read and one.scope.is_limited and one.scope != own)
         ]
 
     def recall_read(self, items: Iterable[Leased]) -> Recall:

@@ -82,7 +82,7 @@ class Leases:
 
     def _withhold(self, holder: Holder, recall: Recall) -> None:
         """Send the recall of claimed items that must precede an answer. It names nothing outside the holder's scope."""
-        if holder.scope and recall.names:
+        if holder.scope.is_limited and recall.names:
             try:
                 visible = set(self._engine.read(partial(visible_among, holder=holder, items=recall.names)))
             except Unavailable:
@@ -168,8 +168,9 @@ class Leases:
         for holder, tops in departed.items():
             if held := below(txn, tops, (one for one, owner in owners.items() if owner is holder)):
                 raise Held({}, held)
-        unreported = {one.id: [ALL_OF_THEM] for one in departed if one.scope and one.id not in change.departures}
-        change.departures |= {one.id: tops for one, tops in departed.items() if one.scope}
+        scoped = {one.id: tops for one, tops in departed.items() if one.scope.is_limited}
+        unreported = {session_id: [ALL_OF_THEM] for session_id in scoped if session_id not in change.departures}
+        change.departures |= scoped
         if unreported:
             raise Held(unreported)
 

@@ -14,6 +14,7 @@ from dfslib.errors import AccessDenied, InputOutput, NoAttribute, NotFound
 from dfslib.model import Attr, BlockId, Entry, Extent, FileType, InodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.permissions import may_read_open_file
+from dfslib.namenode.access.space import space_seen_by
 from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import (
@@ -155,7 +156,7 @@ class Reading:
         return self._listed(session, request, await self._service.look_in_thread(query, session.looking))
 
     def _listed(self, session: Session, request: wire.ReadDirectory, page: Page) -> wire.Entries:
-        if session.who.path and (leading := self._entries.ancestor_entries(request.ino, session.who)) is not None:
+        if (leading := self._entries.ancestor_entries(request.ino, session.who)) is not None:
             page = Page([entry for entry in leading if entry.name > request.after], more=False)
         session.leases.grant(entry.attr.ino for entry in page.entries)
         for entry in page.entries if session.who.is_bound else ():
@@ -274,6 +275,6 @@ class Reading:
         require(session.who.user, self._look(session, FindUsable(ByNumber(request.ino))), SEARCH)
         return wire.Exporter(self._export(request.ino, session.who, session.use.generation if session.use else 0))
 
-    def space(self) -> wire.SpaceAnswer:
-        df = self._blocks.df()
+    def space(self, session: Session) -> wire.SpaceAnswer:
+        df = space_seen_by(session.who, self._blocks.df())
         return wire.SpaceAnswer(df.bytes + df.available, df.available, df.files + df.directories)

@@ -78,7 +78,7 @@ class Requests:
             wire.ReadDeferred: reading.read_deferred,
             wire.GetExport: reading.get_export,
             wire.GetSpace: lambda session, request: quotas.space(
-                session, request, replace(reading.space(), reserve=sessions.send_nodes().reserve)
+                session, request, replace(reading.space(session), reserve=sessions.send_nodes().reserve)
             ),
             wire.Release: self._release,
             Probed: self._probed,

@@ -17,6 +17,7 @@ from dfslib.model import ROOT, FileType, InodeId
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Leased
+from dfslib.namenode.operations.scope import WHOLE, Scope
 from dfslib.namenode.sessions.lease_table import Holder
 from dfslib.tree import keys, records
 from dfslib.tree.lookup import is_below
@@ -44,7 +45,7 @@ def departures(txn: Txn, names: Iterable[Name], holders: Iterable[Holder]) -> di
     vacated = {name: ino for name in names if (ino := _vacated(txn, name)) is not None}
     if not vacated:
         return {}
-    by_scope: dict[tuple[bytes, ...], list[InodeId]] = {(): list(vacated.values())}
+    by_scope: dict[Scope, list[InodeId]] = {WHOLE: list(vacated.values())}
     found: dict[Holder, list[InodeId]] = {}
     for holder in holders:
         if holder.scope not in by_scope:

@@ -335,7 +335,7 @@ class Sessions:
         now = self._monotonic()
         for session in self.all():
             if session.connection is not None and not self._is_valid(session.who):
-                session.connection.abort(b"the token is no longer valid")
+                session.connection.abort(b"the token is no longer valid, or its rights have changed")
             if reason := self._why_evict(session, now):
                 await self.evict(session, reason)
         for session in list(self._ending):

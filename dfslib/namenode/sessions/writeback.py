@@ -73,7 +73,7 @@ def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
 
 def _grant(session: Session, request: wire.Acquire, txn: Txn) -> wire.Grant:
     ino = request.ino
-    if session.who.path and not Bounds(txn, session.who.path).has(ino):  # it was moved during the request
+    if session.who.scope.is_limited and not Bounds(txn, session.who.scope).has(ino):  # it was moved during the request
         return wire.Grant(None)
     grant = _describe(txn, ino, with_names=not request.resume)
     if grant.attr is not None:
@@ -118,14 +118,16 @@ class WritebackRequests:
 
     async def reserve(self, session: Session, seq: int, request: wire.Reserve) -> wire.Numbers:
         _require_write_back(session)
-        if session.who.path:
+        if session.who.scope.is_limited:
             now_s = asyncio.get_running_loop().time()
             due_s = max(now_s, self._reserved_until_s.get(session.who.token, now_s))
             self._reserved_until_s[session.who.token] = due_s + request.count / _NUMBERS_PER_S
             await asyncio.sleep(due_s - now_s)
         first, end = await self._engine.transact(lambda txn: records.reserve_inodes(txn, request.count), session)
         session.reserved.append(range(first, end))
-        return self._reclaim_tokens.reservation(first, end) if session.who.path else wire.Numbers(first, end)
+        return (
+            self._reclaim_tokens.reservation(first, end) if session.who.scope.is_limited else wire.Numbers(first, end)
+        )
 
     async def follow(self, session: Session, seq: int, request: wire.Follow) -> wire.Followed:
         """Apply a batch of operations that a mount has performed locally in its leased directories.
@@ -139,7 +141,7 @@ class WritebackRequests:
         session.unflushed = len(request.steps) + request.untold
         size = _written_bytes(request.steps)
         operation = followed(request.steps, self._deferral.new_id, partial(self._owns, session))
-        steps = self._steps_in_scope(session, request) if session.who.path else request.steps
+        steps = self._steps_in_scope(session, request) if session.who.scope.is_limited else request.steps
         made = self._claim(session, steps)
         operation = replace(operation, inherited=made, holder=session.id, is_reserved=session.has_reserved)
         opens, closes = _opens_and_closes(steps)
@@ -180,7 +182,7 @@ class WritebackRequests:
             raise AccessDenied("the inode number of a new file was not reserved for this mount")
 
         def select(txn: ReadTxn) -> list[wire.Step]:
-            bounds = Bounds(txn, session.who.path)
+            bounds = Bounds(txn, session.who.scope)
 
             def is_allowed(ino: InodeId) -> bool:
                 if records.find_attr(txn, ino) is None:  # another mount may be about to create it
@@ -194,7 +196,7 @@ class WritebackRequests:
 
     def _receipts(self, session: Session, opens: Sequence[tuple[InodeId, OpenMode]]) -> dict[InodeId, str]:
         """Return the reclaim tokens of those files that a scoped mount still has open."""
-        if not session.who.path:
+        if not session.who.scope.is_limited:
             return {}
         now_s = self._service.now_ns() / 1e9
         return {ino: self._reclaim_tokens.receipt(ino, session.who, now_s) for ino, _ in opens if session.opens[ino]}

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterator
 
 from dfslib.namenode.access.bounds import Bounds
+from dfslib.namenode.operations.scope import Scope
 from dfslib.runtime.system import EXECUTOR
 from dfslib.tree.create import make_directories, make_root
 from dfslib.tree.lookup import TreePath, find
@@ -45,7 +46,7 @@ def test_a_deep_path_is_not_climbed_for_each_of_its_names() -> None:
 
     def reads(txn: ReadTxn) -> int:
         counting = Counting(txn)
-        find(Bounds(counting, path[:1]), TreePath(path))
+        find(Bounds(counting, Scope.at(tuple(path[:1]))), TreePath(path))
         return counting.reads
 
     asyncio.run(make())

@@ -16,7 +16,7 @@ import pytest
 
 from dfslib.errors import InvalidArgument, NoSpace, Unavailable
 from dfslib.model import ROOT, FileType, InodeId
-from dfslib.namenode.api.events import app, event_store, feed
+from dfslib.namenode.api.events import app, event_store, feed, visibility
 from dfslib.namenode.api.events.deriving import Event, Kind
 from dfslib.namenode.api.events.event_store import LAST, EventCursor
 from dfslib.namenode.api.events.feed import Feed
@@ -525,5 +525,5 @@ def test_who_is_bound_to_a_directory_hears_of_no_other(
     kind: Kind, path: bytes, old_path: bytes | None, seen: tuple[Kind, bytes, bytes | None] | None
 ) -> None:
     event = Event(kind, path, FileType.DIRECTORY, InodeId(7), 1, old_path, True, 3, 4, 5)
-    told = app.seen_from(event, b"/t/a")
+    told = visibility.seen_from(event, b"/t/a")
     assert (told and (told.kind, told.path, told.old_path)) == seen

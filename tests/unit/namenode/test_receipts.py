@@ -5,10 +5,11 @@ from __future__ import annotations
 from dfslib.model import InodeId
 from dfslib.namenode.access.reclaim_tokens import LASTS_S, ReclaimTokens
 from dfslib.namenode.operations.principal import ANYBODY, Principal
+from dfslib.namenode.operations.scope import Scope
 from dfslib.security.keys import root_of
 
 FILE, OTHER = InodeId(7), InodeId(8)
-MINE = Principal("token", path=(b"mine",))
+MINE = Principal("token", scope=Scope.at((b"mine",)))
 
 
 def test_a_receipt_is_for_one_file_one_principal_and_a_week() -> None:

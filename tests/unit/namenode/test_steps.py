@@ -12,6 +12,7 @@ import pytest
 from dfslib.model import ROOT, BlockId, BlockRef, Extent, FileType, InodeId, NodeId
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.scope import Scope
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import LIMITS, Steps
 from dfslib.namenode.sessions.reading import Reading
@@ -162,7 +163,7 @@ def test_a_mount_for_a_directory_asks_for_a_pass_for_each_extent() -> None:
             return f"{block}/{start}-{end}"
 
         service, session = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0)
-        session.who = Principal(path=(b"a",))
+        session.who = Principal(scope=Scope.at((b"a",)))
         steps = Steps(engine)
         reading = Reading(service, Entries(engine, steps), steps, None, part)
         layout = await reading.long_layout(session, wire.GetLayout(ino, 0, 1 << 60))
@@ -191,7 +192,7 @@ def test_layouts_are_cut_to_a_frame_with_their_holders_and_passes(path: tuple[by
 
     async def test(engine: CountingEngine, ino: InodeId) -> None:
         service, session = Service(engine, lambda: 0, lambda: 0), Session("s", "mount", 0.0)
-        session.who = Principal(path=path)
+        session.who = Principal(scope=Scope.at(path))
         steps = Steps(engine)
         reading = Reading(service, Entries(engine, steps), steps, None, lambda *_: "p" * 55)
         found: list[int] = []

@@ -7,20 +7,22 @@ One that falls behind the stored events gets a reset.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from aiohttp import web
-from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, NoToken, Unavailable
 from dfslib.namenode.access.admission import reauthenticate
 from dfslib.namenode.access.clients import Clients
-from dfslib.namenode.api.events.deriving import Event, Kind
+from dfslib.namenode.api.events.deriving import Event
 from dfslib.namenode.api.events.event_store import EventCursor
 from dfslib.namenode.api.events.feed import Feed
 from dfslib.namenode.api.events.positions import Position, parse_position, position_of
+from dfslib.namenode.api.events.visibility import Unknown, concerns, shown_to
 from dfslib.namenode.cluster.identity import Cluster, State
+from dfslib.namenode.operations.principal import Principal
 from dfslib.tree.transactions.engine import MetadataEngine
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
@@ -36,7 +38,6 @@ from dfslib.wire.events import (
     format_message,
 )
 from dfslib.wire.params import Params
-from dfslib.wire.paths import is_at_or_below
 
 WATCHERS_MAX: Final = 1000
 """The most concurrent connections. Each change wakes all of them."""
@@ -46,6 +47,8 @@ _STALLED_S: Final = 60.0
 """A client that reads nothing for this long is disconnected. It may resume from its position."""
 _OPENS_S: Final = 1.0
 """How often a waiting connection checks whether the metadata is open."""
+_RIGHTS_S: Final = 1.0
+"""How often the rights of a user are checked while nothing changes."""
 _PAGE: Final = 200
 """Events read at once: a few milliseconds."""
 _RETRY: Final = b"retry: 1000\n\n"
@@ -64,20 +67,20 @@ class EventRoutes:
 
     async def events(self, request: web.Request) -> web.StreamResponse:
         params = Params(request.rel_url.raw_query_string, allowed("GET", routes.EVENTS))
-        prefix = b"".join(b"/" + name for name in params.directory("path"))
+        names = params.directory("path")
+        prefix = b"".join(b"/" + name for name in names)
 
-        def bounds() -> bytes:
-            """Return the directory that the caller's token is scoped to. Raises NoToken or AccessDenied."""
+        def authorize() -> Principal:
+            """Return the caller's current rights. Raises NoToken or AccessDenied."""
             caller = reauthenticate(self._clients, request)
-            if caller.user is not None:
-                raise AccessDenied("events reveal all files regardless of permissions: use a token without a user")
-            within = caller.within
-            if within and not is_at_or_below(prefix, within):
+            if caller.user is not None and not caller.account:
+                raise AccessDenied("a token with a uid cannot watch: use one without, or one that belongs to a user")
+            if not (caller.scope.overlaps(names) if caller.account else caller.scope.contains(names)):
                 raise AccessDenied("the watched path is outside the token's directory")
-            return within
+            return caller
 
         if self._cluster.state is State.OPEN:
-            bounds()
+            authorize()
         asked = request.headers.get(LAST_ID) or (params.raw("after") or b"").decode("utf-8", "replace")
         after = parse_position(asked) if asked else None
         answer = web.StreamResponse(
@@ -91,7 +94,7 @@ class EventRoutes:
             if self._cluster.state is State.OPEN:
                 await self._feed.begin()
             await answer.prepare(request)
-            watcher = _Watcher(self._feed, self._engine, answer, prefix, bounds)
+            watcher = _Watcher(self._feed, self._engine, answer, prefix, authorize)
             try:
                 await watcher.write(_RETRY)
                 while self._cluster.state is not State.OPEN and not self._feed.stopping:
@@ -112,14 +115,14 @@ class _Watcher:
     """Sends events to one client of `GET /events`. Its writes raise TimeoutError if the client stops reading."""
 
     def __init__(
-        self, feed: Feed, engine: MetadataEngine, answer: web.StreamResponse, prefix: bytes, bounds: Callable[[], bytes]
-    ) -> None:
+        self, feed: Feed, engine: MetadataEngine, answer: web.StreamResponse, prefix: bytes,
+        authorize: Callable[[], Principal],
+    ) -> None:  # fmt: skip
         """Stream the events below the path `prefix` to the response `answer`.
 
-        `bounds` returns the directory that the client's token is scoped to, if any, and raises once the token is
-        invalid.
+        `authorize` returns the client's current rights, and raises once it may no longer watch.
         """
-        self._bounds = bounds
+        self._authorize = authorize
         self._feed = feed
         self._engine = engine
         self._answer = answer
@@ -143,7 +146,7 @@ class _Watcher:
                 await self._send_position(POSITION, place)
         else:
             place = await self._reset("the position belongs to another history of the metadata")
-        sent = place
+        sent, who = place, self._authorize()
         while not self._feed.stopping:
             await self._feed.begin()
             news = self._feed.news
@@ -151,19 +154,26 @@ class _Watcher:
             if page is None:
                 place = sent = await self._reset("the events after the position are no longer stored")
                 continue
-            found = [(at, event) for at, event in page.events if concerns(event, self._prefix)]
-            within = self._bounds()
+            concerning = [(at, event) for at, event in page.events if concerns(event, self._prefix)]
+            who, earlier = self._authorize(), who
+            if not who.sees_the_same_as(earlier):
+                place = sent = await self._reset("the user's rights have changed")
+                continue
+            found: Sequence[tuple[EventCursor, Event | Unknown]] = concerning
+            if found and who.is_bound:
+                found = self._engine.read(partial(shown_to, who, concerning))
             if found:
-                await self.write(b"".join(self._message(at, event, within) for at, event in found))
+                await self.write(b"".join(self._message(at, event) for at, event in found))
                 sent = found[-1][0]
             place = page.until
+            wake_s = min(self._quiet_until_s, self._loop.time() + _RIGHTS_S) if who.account else self._quiet_until_s
             try:
-                async with asyncio.timeout_at(self._quiet_until_s):
+                async with asyncio.timeout_at(wake_s):
                     # A watcher that is far behind never waits, so it must yield to other tasks.
                     await (asyncio.sleep(0) if page.events else news.wait())
                 is_due = self._loop.time() >= self._quiet_until_s
             except TimeoutError:
-                is_due = True
+                is_due = wake_s == self._quiet_until_s
             if is_due:
                 # Advance the client's position even if no event concerned it, or that position would expire.
                 await self.write(b":\n\n" if place == sent else b"id: %b\n\n" % self._position(place))
@@ -184,50 +194,15 @@ class _Watcher:
     def _position(self, place: EventCursor) -> bytes:
         return str(position_of(place, self._engine.history)).encode()
 
-    def _message(self, place: EventCursor, event: Event, within: bytes) -> bytes:
-        seen = seen_from(event, within) if within else event
-        if seen is None:
-            return self._position_message(RESET, place, "a name was exchanged with one outside the token's directory")
-        message = format_message(seen.kind, self._position(place).decode(), _body(seen))
+    def _message(self, place: EventCursor, event: Event | Unknown) -> bytes:
+        if isinstance(event, Unknown):
+            return self._position_message(RESET, place, event.reason)
+        message = format_message(event.kind, self._position(place).decode(), _body(event))
         return (
             message
             if len(message) <= MESSAGE_MAX
             else self._position_message(RESET, place, "an event's path is too long")
         )
-
-
-def concerns(event: Event, prefix: bytes) -> bool:
-    """Return whether an event affects `prefix` or anything below it."""
-    for path in (event.path, event.old_path):
-        if path is None:
-            continue
-        if is_at_or_below(path, prefix):
-            return True
-        if event.has_below and prefix.startswith(path + b"/"):
-            return True
-    return False
-
-
-def seen_from(event: Event, within: bytes) -> Event | None:
-    """Return an event as a token scoped to `within` may see it, without any path outside that directory.
-
-    Return None if the event cannot describe the new state without such a path.
-    """
-    is_new, is_old = (path is not None and is_at_or_below(path, within) for path in (event.path, event.old_path))
-    if is_new and (is_old or event.old_path is None):
-        return event
-    kind = event.kind
-    if kind is Kind.EXCHANGED:
-        return None
-    if is_new:  # `created` would imply an empty directory
-        return replace(event, kind=kind if event.has_below else Kind.CREATED, old_path=None)
-    if is_old:
-        kind = Kind.DELETED
-    elif kind is Kind.MOVED:  # a directory above
-        leaves = event.old_path is not None and is_at_or_below(within, event.old_path)
-        kind = Kind.DELETED if leaves else kind
-    path = event.old_path if is_old else within
-    return replace(event, kind=kind, path=path, old_path=None, size=None, version=None, mtime_ns=None)
 
 
 def _body(event: Event) -> EventBody:

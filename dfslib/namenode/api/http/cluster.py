@@ -13,6 +13,7 @@ from aiohttp import web
 from dfslib.errors import AccessDenied, InvalidArgument, NotFound
 from dfslib.model import NodeId
 from dfslib.namenode.access.admission import principal_of
+from dfslib.namenode.access.space import space_seen_by
 from dfslib.namenode.blocks.layer import BlockLayer
 from dfslib.namenode.cluster.health.fsck import fsck
 from dfslib.namenode.cluster.health.services import Services
@@ -80,8 +81,8 @@ class ClusterRoutes:
     async def cluster(self, request: web.Request) -> web.Response:
         return answer_json(self._overview.cluster(principal_of(request).is_bound))
 
-    async def df(self, _: web.Request) -> web.Response:
-        return answer_json(self._blocks.df())
+    async def df(self, request: web.Request) -> web.Response:
+        return answer_json(space_seen_by(principal_of(request), self._blocks.df()))
 
     async def fsck(self, _: web.Request) -> web.Response:
         """Check all metadata in one snapshot. This is slow, so it runs in a thread."""

@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import hmac
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final
 
 from dfslib.errors import AccessDenied, NoToken, UnknownKey
 from dfslib.model import Rights
-from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.clients import DISABLED, Clients
+from dfslib.namenode.access.principals import of_token
 from dfslib.namenode.operations.by_path.object_access import ANYONE
 from dfslib.namenode.operations.principal import Principal
 from dfslib.runtime.clocks import Clock
@@ -49,8 +51,7 @@ class Callers:
             except NoToken as error:  # it would concern the gateway's own session
                 raise UnknownKey(error.message) from None
         if caller.key:
-            key = self._key(caller)
-            return Principal(key.id, key.rights, key.path, key.user)
+            return self._engine.read(partial(self._key, caller))[1]
         if isinstance(call, _PUBLIC_CALLS) and self._settings(call.name.bucket).is_public:
             return _PUBLIC
         raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
@@ -59,7 +60,7 @@ class Callers:
         """Answer a call that a gateway makes before it knows its client. Raises UnknownKey, AccessDenied."""
         if isinstance(call, wire.GetCors):
             return Value(self._settings(call.bucket).cors)
-        secret = self._key(caller).s3_secret
+        secret = self._engine.read(partial(self._key, caller))[0].s3_secret
         if isinstance(call, wire.VerifyV2):
             expected = (signature_v2(secret, text) for text in call.texts)
             return wire.Verdict(any(hmac.compare_digest(one, call.signature) for one in expected))
@@ -69,14 +70,16 @@ class Callers:
             raise AccessDenied("the date of the signature is too far from today")
         return Value(signing_key(secret, call.day, call.region))
 
-    def _key(self, caller: wire.Caller) -> TokenRecord:
-        is_possible = 0 < len(caller.key) <= _KEY_ID_MAX
-        key = self._engine.read(lambda txn: find_token(txn, caller.key)) if is_possible else None
+    def _key(self, caller: wire.Caller, txn: ReadTxn) -> tuple[TokenRecord, Principal]:
+        """Return the caller's key and its current rights. Raises UnknownKey."""
+        key = find_token(txn, caller.key) if 0 < len(caller.key) <= _KEY_ID_MAX else None
         if key is None or not key.s3_secret:
             raise UnknownKey("the access key is not known, or was revoked")
         if key.expires_s is not None and self._wall_ns() >= key.expires_s * 10**9:
             raise UnknownKey("the access key has expired")
-        return key
+        if (who := of_token(txn, key)) is None:
+            raise UnknownKey(f"the access key cannot be used, because {DISABLED}")
+        return key, who
 
     def _settings(self, name: str) -> buckets.BucketSettings:
         def read(txn: ReadTxn) -> buckets.BucketSettings:

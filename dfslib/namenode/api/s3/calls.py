@@ -26,7 +26,7 @@ def query_of(call: object, who: Principal) -> Query[Any]:
         case wire.FindBucket(name):
             return queries.FindBucket(place_of(wire.Name(name.bucket), any_entry))
         case wire.ListBuckets():
-            return queries.ListBuckets(place_of(wire.tree_name(()), any_entry), call, who.path)
+            return queries.ListBuckets(place_of(wire.tree_name(()), any_entry), call, who.scope)
         case wire.ListParts(name):
             return queries.ListParts(place_of(name, any_entry), call)
     assert isinstance(call, wire.ListUploads)
@@ -46,7 +46,7 @@ def is_for_directory(call: object) -> bool:
 def operation_of(call: object, who: Principal) -> Operation:
     match call:
         case wire.Delete(name):
-            return Delete(place_of(name, existing_object), RemovalKind.EITHER, scope_depth=len(who.path))
+            return Delete(place_of(name, existing_object), RemovalKind.EITHER, scope=who.scope)
         case wire.Put(name, source, wire.Description() as description, acl=acl):
             copied = place_of(source.source, existing_object) if isinstance(source, wire.Copied) else None
             return changes.PutMarker(place_of(name, marker_or_new), description, acl, copied)
@@ -57,7 +57,7 @@ def operation_of(call: object, who: Principal) -> Operation:
         case wire.SetCors(name, rules):
             return changes.SetCors(place_of(wire.Name(name.bucket), any_entry), rules)
         case wire.DeleteBucket(name):
-            return changes.DeleteBucket(place_of(wire.Name(name.bucket), any_entry), who.path)
+            return changes.DeleteBucket(place_of(wire.Name(name.bucket), any_entry), who.scope)
         case wire.CreateBucket(name, is_public):
             return changes.CreateBucket(place_of(wire.Name(name.bucket), any_entry), is_public)
     raise InvalidArgument("an object needs a description")

@@ -13,7 +13,7 @@ from dfslib.namenode.operations.by_path.changes import PathOperation, find_targe
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
-from dfslib.namenode.operations.principal import require_removable
+from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import READ, SEARCH, WRITE, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
@@ -54,17 +54,17 @@ class CreateBucket(PathOperation, frozen=True):
 
 
 class DeleteBucket(PathOperation, frozen=True):
-    """Remove a bucket that has nothing but directories. `scope` may lose a bucket, but not its own directory."""
+    """Remove a bucket that has nothing but directories. `scope` may lose a bucket, but none of its directories."""
 
     action = "delete-bucket"
 
-    scope: tuple[bytes, ...]
+    scope: Scope
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         bucket = get_bucket(txn, self.place.target.bucket)
         if bucket.is_linked:
             raise NotPermitted("this bucket is a link to a directory: remove it with `dfs s3 bucket unlink`")
-        require_removable(bucket.path, self.scope)
+        self.scope.require_removable(bucket.path)
         _require_no_objects(txn, bucket.attr.ino)
         remove_name(txn, Location(bucket.attr.parent, bucket.path[-1], bucket.attr), RemovalKind.TREE, now_ns)
         return Done(None)

@@ -7,11 +7,11 @@ from itertools import islice
 from typing import Final
 
 from dfslib.errors import AccessDenied
-from dfslib.namenode.access.bounds import is_inside
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import ANYONE, is_publishable
 from dfslib.namenode.operations.queries import locate_blocks
+from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import LIST, READ, SEARCH, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.content import read_some
@@ -41,13 +41,12 @@ class ListBuckets(Query[wire.Buckets], frozen=True):
 
     place: ByPath
     call: wire.ListBuckets
-    scope: tuple[bytes, ...]
+    scope: Scope
 
     def read(self, txn: ReadTxn) -> wire.Buckets:
         call, found = self.call, []
         for count, bucket in enumerate(buckets.scan_buckets(txn, call.after), 1):
-            overlaps = is_inside(bucket.path, self.scope) or is_inside(self.scope, bucket.path)
-            if overlaps and bucket.name.startswith(call.prefix):
+            if self.scope.overlaps(bucket.path) and bucket.name.startswith(call.prefix):
                 found.append(wire.FoundBucket(bucket.name, _created_ns(bucket)))
             if len(found) == call.limit or count == _BUCKETS_EXAMINED_MAX:
                 return wire.Buckets(found, bucket.name)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import ConditionFailed, Exists, NotPermitted
 from dfslib.model import InodeId
-from dfslib.namenode.access.bounds import is_inside
+from dfslib.namenode.access.space import space_seen_by
 from dfslib.namenode.api.webdav import changes
 from dfslib.namenode.api.webdav.locks import Locker, Refresh, Unlock
 from dfslib.namenode.api.webdav.queries import Describe
@@ -25,7 +25,8 @@ from dfslib.namenode.operations.by_path.literal import (
 )
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.context import Context
-from dfslib.namenode.operations.principal import Principal, require_removable
+from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.scope import is_inside
 from dfslib.tree.operations.names import RemovalKind
 from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.projects import find_project
@@ -43,11 +44,12 @@ class WebDavCalls:
 
     def describe(self, call: wire.Describe, context: Context, locks: Locks | None) -> wire.Described:
         assert locks is not None
-        query = Describe(place_of(call.name, existing_resource), call, context.who.path, locks)
+        query = Describe(place_of(call.name, existing_resource), call, context.who.scope, locks)
         found = self._files.service.look(query, context)
         if not call.with_space:
             return found
-        return replace(found, space=self._space_of({one.project for one in (found.resource, *found.members)}))
+        projects = {one.project for one in (found.resource, *found.members)}
+        return replace(found, space=self._space_of(projects, context.who))
 
     async def change(self, call: objects.Delete | wire.Change, context: Context, locks: Locks) -> Done:
         if isinstance(call, wire.Lock):
@@ -62,9 +64,9 @@ class WebDavCalls:
             self.locker.released()
         return done
 
-    def _space_of(self, projects: set[InodeId]) -> dict[InodeId, wire.Space]:
+    def _space_of(self, projects: set[InodeId], who: Principal) -> dict[InodeId, wire.Space]:
         """Return the used and available bytes of each project, within what the cluster has."""
-        cluster, found = self._blocks.df(), {}
+        cluster, found = space_seen_by(who, self._blocks.df()), {}
         for project in projects:
             record = self._engine.read(partial(find_project, project=project))
             used, available = cluster.bytes if record is None else record.used_bytes, cluster.available
@@ -79,18 +81,20 @@ def _operation(call: objects.Delete | wire.Change, who: Principal, locks: Locks)
     names = place.target.path.names
     match call:
         case objects.Delete():
-            require_removable(names, who.path)
+            who.scope.require_removable(names)
             return Delete(place, RemovalKind.TREE, locks)
         case wire.MakeCollection():
-            if is_inside(who.path[:-1], names):
+            if not names or who.scope.is_below(names):
                 raise Exists("the resource exists")  # clients create every ancestor, and give up after a 403
             return changes.MakeCollection(place_of(call.name, resource_or_new), locks)
         case wire.Copy() | wire.Move():
             target = place_of(call.target, resource_or_new)
             if is_inside(names, target.target.path.names) or is_inside(target.target.path.names, names):
                 raise NotPermitted("the source and the destination are the same, or one contains the other")
+            who.scope.require_removable(target.target.path.names)
             overwrite = Overwrite.ANYTHING if call.may_overwrite else Overwrite.NOTHING
             if isinstance(call, wire.Move):
+                who.scope.require_removable(names)
                 return Move(place, target, overwrite, locks)
             source = place_of(call.name, existing_member)
             if call.staging and call.may_overwrite:

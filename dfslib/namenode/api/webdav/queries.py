@@ -7,8 +7,9 @@ from typing import Final
 
 from dfslib.errors import NotFound
 from dfslib.model import Attr, Entry, FileType, InodeId, format_etag
-from dfslib.namenode.access.bounds import ancestor_entries
+from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.operations.by_path.locks import Locks, directories_above
+from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import LIST, require
 from dfslib.tree import keys, records
 from dfslib.tree.exports import require_entries
@@ -31,26 +32,25 @@ def read_properties(txn: ReadTxn, ino: InodeId) -> dict[bytes, bytes]:
 
 
 class Describe(Query[wire.Described], frozen=True):
-    """In an ancestor of the caller's `scope`, it shows only the member that leads there, and no properties or locks."""
+    """In an ancestor of the caller's `scope`, it shows only the members that lead there, and no properties or locks."""
 
     shows_ancestors = True
 
     place: ByPath
     call: wire.Describe
-    scope: tuple[bytes, ...]
+    scope: Scope
     locks: Locks
 
     def read(self, txn: ReadTxn) -> wire.Described:
         call, scope, location = self.call, self.scope, self.place.entry(txn)
-        attr, depth = location.attr, len(self.place.target.path.names)
+        attr, names = location.attr, self.place.target.path.names
         assert attr is not None
-        is_above = depth < len(scope)
+        is_above, depth = scope.is_below(names), len(names)
         if is_above and not attr.is_dir:
             raise NotFound("the resource does not exist")
         any_locks = has_locks(txn)
 
-        def describe(name: bytes, attr: Attr, depth: int) -> wire.Resource:
-            is_shown = depth >= len(scope)
+        def describe(name: bytes, attr: Attr, depth: int, is_shown: bool) -> wire.Resource:
             properties = read_properties(txn, attr.ino) if call.with_properties and is_shown else {}
             locks = self._active(self.locks.on(txn, attr.ino), depth) if any_locks and is_shown else []
             etag = format_etag(attr) if attr.type is FileType.FILE else ""
@@ -70,17 +70,19 @@ class Describe(Query[wire.Described], frozen=True):
         for entry in self._entries(txn, attr, is_above):
             if more := len(members) == _MEMBERS_MAX or size_bytes > _PAGE_BYTES:
                 break
-            members.append(member := describe(entry.name, entry.attr, depth + 1))
+            is_shown = not is_above or scope.contains((*names, entry.name))
+            members.append(member := describe(entry.name, entry.attr, depth + 1, is_shown))
             if member.properties or member.locks:
                 size_bytes += len(records.encode(member))
-        own = describe(location.name, attr, depth)
+        own = describe(location.name, attr, depth, not is_above)
         return wire.Described(own, inherited[-_INHERITED_MAX:], members, more, {})
 
     def _entries(self, txn: ReadTxn, attr: Attr, is_above: bool) -> Iterable[Entry]:
         if self.call.after is None or not attr.is_dir:
             return ()
         if is_above:
-            return ancestor_entries(txn, self.scope, attr.ino) or ()
+            leading = Bounds(txn, self.scope).ancestor_entries(attr.ino) or ()
+            return [entry for entry in leading if entry.name > self.call.after]
         require(user_of(txn), attr, LIST)
         require_entries(txn, attr.ino)
         return records.scan_entries(txn, attr.ino, self.call.after)

@@ -29,6 +29,7 @@ from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.object_access import acl_of_write, apply_acl
 from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_prefixes
 from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
+from dfslib.namenode.operations.scope import WHOLE, Scope
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import records
 from dfslib.tree.acls import limited_mode
@@ -177,21 +178,23 @@ class Append(Store, frozen=True):
 class Delete(PathOperation, frozen=True):
     """Remove an entry. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, and InvalidArgument for the root.
 
-    In a bucket, the directories that existed only for it go too (prefixes.py), if they are below the client's
-    scope, whose path has `scope_depth` components.
+    In a bucket, the directories that existed only for it go too (prefixes.py), if they are below the directories
+    of the client's `scope`.
     """
 
     action = "delete"
 
     what: RemovalKind
     locks: Locks | None = None
-    scope_depth: int = 0
+    scope: Scope = WHOLE
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         location, target = self.place.entry(txn), self.place.target
         if target.bucket is not None:
-            names = target.path.names
-            kept = self.scope_depth and self.scope_depth - (len(absolute(txn, target)) - len(names))
+            names, kept = target.path.names, 0
+            if self.scope.is_limited:
+                path = absolute(txn, target)
+                kept = len(self.scope.top_of(path) or path) - (len(path) - len(names))
             delete_object(txn, location, names, kept, now_ns)
         else:
             end_locks(txn, location, self.locks)

@@ -12,7 +12,7 @@ from dfslib.errors import AccessDenied, Exists, InvalidArgument, NoSpace, NotFou
 from dfslib.model import SNAPSHOTS, Rights
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.locating import Locator
-from dfslib.namenode.operations.principal import Principal, require_removable
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.projects import LeasedAmong, Limit, MakeProjectDirectory, SetProject
 from dfslib.namenode.operations.snapshots import BEFORE_ROLLBACK, TakeSnapshot
 from dfslib.namenode.operations.volumes import rights
@@ -186,7 +186,7 @@ class RemoveVolume(VolumeOperation, frozen=True):
         return volume
 
     def _check_data(self, txn: ReadTxn, volume: Volume) -> None:
-        require_removable(names_in(volume.subdir), self.who.path)
+        self.who.scope.require_removable(names_in(volume.subdir))
         rights.require_directory(txn, self.who, volume, WRITE)
         if self.snapshots and self.who.rights is not Rights.ADMIN:
             raise AccessDenied("deleting a volume's snapshots needs an admin token")

@@ -22,7 +22,7 @@ from dfslib.wire.volumes import VolumeId
 
 def is_in_scope(who: Principal, path: str) -> bool:
     """Return whether a path, in which no symbolic link is followed, is in the client's scope."""
-    return not who.gateway and names_in(path)[: len(who.path)] == who.path
+    return not who.gateway and who.scope.contains(names_in(path))
 
 
 def covers(txn: ReadTxn, who: Principal, path: str, wanted: int = LIST) -> bool:
@@ -41,7 +41,7 @@ def covers(txn: ReadTxn, who: Principal, path: str, wanted: int = LIST) -> bool:
             return may(who.user, attr, wanted)
         if not may(who.user, attr, SEARCH):
             return False
-    return depth >= len(who.path) and may(who.user, attr, WRITE)
+    return who.scope.contains(names[:depth]) and may(who.user, attr, WRITE)
 
 
 def covers_definitions(txn: ReadTxn, who: Principal, definitions: str) -> bool:

@@ -11,6 +11,7 @@ import pytest
 from dfslib.errors import AccessDenied, ConditionFailed, InvalidArgument, Stale
 from dfslib.model import ROOT, FileType, InodeId, Rights, User
 from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.scope import Scope
 from dfslib.namenode.sessions import leases
 from dfslib.tree import content, records
 from dfslib.tree.create import NewInode, create, make_root
@@ -30,7 +31,7 @@ def names(txn: ReadTxn) -> set[bytes]:
 @pytest.mark.parametrize(
     "who",
     [
-        Principal("t", path=(b"mine",), user=User(1000, 1000, ())),
+        Principal("t", scope=Scope.at((b"mine",)), user=User(1000, 1000, ())),
         Principal("t", user=User(1000, 1000, ())),
         Principal("t", rights=Rights.READ),
     ],

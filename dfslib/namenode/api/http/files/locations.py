@@ -148,7 +148,7 @@ class LocationRoutes:
         path, version = params.raw("path"), params.number("version", 0, _VERSION_MAX)
         alias, *names = (path or b"").split(b"/")  # in an archive it may be longer than PATH_MAX
         named = named_by(alias)
-        found_at = TreePath([*(self._clients.reader(named).path if named.link else ()), *filter(None, names)])
+        found_at = TreePath([*(_shared_path(self._clients.reader(named)) if named.link else ()), *filter(None, names)])
         seen = ResolvedFile(found_at, version) if path and version is not None else None
         ino, start = _ino(signed.request), params.number("start", 0, FILE_SIZE_MAX) or 0
         span = range(start, params.number("end", start + 1, FILE_SIZE_MAX) or FILE_SIZE_MAX)
@@ -297,10 +297,10 @@ def _resolver(txn: ReadTxn, who: Principal) -> CachingResolver:
 
 def _find_file(txn: ReadTxn, resolver: CachingResolver, target: RequestPath, who: Principal) -> Attr:
     """Look up a file that `who` may read."""
-    is_shared_itself = who.link and tuple(target.path.names) == who.path
+    is_shared_itself = who.link and tuple(target.path.names) == _shared_path(who)
     with naming(target.text):
-        if who.path and not is_shared_itself:
-            require_within(txn, GetAttr(ByPath(target, followed)), who.path)
+        if who.scope.is_limited and not is_shared_itself:
+            require_within(txn, GetAttr(ByPath(target, followed)), who.scope)
         attr = resolver.find(target.path)
         require(who.user, attr, READ)
         if attr.type is not FileType.FILE:
@@ -329,10 +329,16 @@ def _find_part(txn: ReadTxn, resolver: CachingResolver, part: messages.BatchPart
     return _FoundPart(attr.ino, ResolvedFile(target.path, attr.version), span, layout, rest is not None)
 
 
+def _shared_path(reader: Principal) -> tuple[bytes, ...]:
+    """Return the path of what a link shares, which is its reader's whole scope."""
+    (path,) = reader.scope.directories
+    return path
+
+
 def _target(who: Principal, encoded: str) -> RequestPath:
     """Parse a path that a datanode sends. For a share link, it is relative to the shared directory."""
     target = parse_target(encoded)
-    return in_tree(who.path, target) if who.link else target
+    return in_tree(_shared_path(who), target) if who.link else target
 
 
 def _ino(request: web.Request) -> InodeId:

@@ -113,7 +113,8 @@ class ShareRoutes:
                 break
         maker, now_s = find_token(txn, who.token) if who.token else None, self._clock.wall_ns() // 10**9
         share = ShareRecord(key.id, key.digest, kind, path, attr.ino, "", b"", now_s, now_s + ttl_s, max_bytes)
-        if maker is not None:
+        share = replace(share, account=who.account)
+        if maker is not None and not maker.is_login:
             expires_s = min(share.expires_s, maker.expires_s or share.expires_s)
             share = replace(share, token=maker.id, token_digest=maker.digest, expires_s=expires_s)
         if kind is ShareKind.FILE:
@@ -146,12 +147,12 @@ class ShareRoutes:
         for share in shares.scan_shares(txn):
             if self._clients.is_live(txn, share):
                 total += 1
-                own += share.token == who.token
+                own += share.account == who.account if who.account else share.token == who.token
             else:
                 ended.append(share.id)
         if total >= LINKS_MAX or own >= LINKS_PER_TOKEN_MAX:
             raise InvalidArgument(
-                f"there can be at most {LINKS_PER_TOKEN_MAX} links per token and {LINKS_MAX} in all: "
+                f"there can be at most {LINKS_PER_TOKEN_MAX} links per user or token, and {LINKS_MAX} in all: "
                 "remove some with `dfs share rm`"
             )
         return ended
@@ -186,7 +187,9 @@ def _kind(who: Principal, attr: Attr, *, is_drop_box: bool) -> ShareKind:
 
 
 def _may_manage(who: Principal, share: ShareRecord) -> bool:
-    return who.rights is Rights.ADMIN or share.token == who.token
+    if who.account and share.account == who.account:
+        return who.scope.contains(share.path)
+    return who.rights is Rights.ADMIN or (not share.account and share.token == who.token)
 
 
 def _body(txn: ReadTxn, share: ShareRecord) -> ShareBody:

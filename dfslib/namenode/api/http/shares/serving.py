@@ -35,6 +35,7 @@ from dfslib.namenode.api.page.app import answer_drop_box
 from dfslib.namenode.api.page.listing import answer_listing, wants_html
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
 from dfslib.namenode.operations.queries import FindUsable
+from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import LIST, READ, require
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.http_errors import error_response
@@ -172,7 +173,7 @@ class _Inside:
 
     def __init__(self, txn: ReadTxn, path: tuple[bytes, ...]) -> None:
         self._txn = txn
-        self.bounds: Final = Bounds(txn, path)
+        self.bounds: Final = Bounds(txn, Scope.at(path))
 
     @property
     def number(self) -> int:

@@ -15,8 +15,8 @@ export const rights = login.token?.rights ?? (login.status === "unchecked" ? "ro
 export const path = login.token?.path ?? "/";
 /** The user that the token acts as, or null for root. */
 export const uid = login.token?.uid ?? null;
-/** Returns whether a path (see names.js) is within the token's directory. */
-export const mayReach = (target) => isWithin(target, typed(path));
+/** Returns whether a path (see names.js) is within the token's directory, or one of its user's. */
+export const mayReach = (target) => (login.directories ?? [path]).some((directory) => isWithin(target, typed(directory)));
 export const mayWriteTo = (target) => rights !== "ro" && mayReach(target);
 export const isAdmin = rights === "admin";
 /** Whether the login covers the whole tree as root, which activity, mounts and replica locations require. */
