@@ -37,16 +37,18 @@ _READING: Final = frozenset({"GET", "HEAD"})
 
 
 class Route(NamedTuple):
-    """A route's path pattern, who may use it, and whether it changes something."""
+    """A route's path pattern, who may use it, whether it changes something, and whether it is `/fs`."""
 
     path: str
     callers: Who
     is_change: bool
+    is_for_files: bool = False
 
 
 def route_at(method: str, path: str) -> Route:
     is_change = method not in _READING and path not in (routes.BATCH, routes.BROWSER_ALIASES[routes.BATCH])
-    return Route(path, namenode_callers(method, path), is_change)
+    callers = namenode_callers(method, path)
+    return Route(path, callers, is_change, callers is Who.CLIENT and path == f"{routes.FS}/{{path}}")
 
 
 @lru_cache(maxsize=512)
@@ -79,6 +81,11 @@ class Authenticator:
             request[_WHO] = who = clients.of_link(request.match_info["link"])
             if route.is_change and not who.may_write:
                 raise AccessDenied("this link is read-only")
+            return
+        if route.is_for_files and cluster.state is State.OPEN:
+            request[_WHO] = who = clients.for_files(shown_token(request))
+            if route.is_change:
+                require_writing(who)
             return
         if cluster.state is State.CHECKING:  # only status routes are served, and the tokens are unreadable
             request[_WHO] = THE_CLUSTER if clients.has_root(shown_token(request)) else ANYBODY

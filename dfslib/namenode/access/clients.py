@@ -14,6 +14,7 @@ from dfslib.errors import AccessDenied, NoToken, NotPermitted, RightsChanged
 from dfslib.model import NodeId, Rights
 from dfslib.namenode.access.bounds import require_within
 from dfslib.namenode.access.inodes import filter_visible, require_learned
+from dfslib.namenode.access.principal_cache import PrincipalCache
 from dfslib.namenode.access.principals import maker_of, of_token
 from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.operations.by_path.changes import FindWritable
@@ -68,6 +69,8 @@ class Clients:
         self._root = root
         self._wall_ns = wall_ns
         self._demanded = demanded
+        self.cache: Final = PrincipalCache(wall_ns)
+        """Whoever uses `for_files` must pass it the engine's commits."""
 
     def needs_token(self) -> bool:
         """Whether a client needs a token."""
@@ -75,6 +78,7 @@ class Clients:
 
     def opened(self) -> None:
         """Log a notice if clients need no token. Called when the metadata is opened."""
+        self.cache.clear()  # a restore reports no commits
         if not self.needs_token():
             reason = "it listens on loopback and no token exists" if self._demanded is None else "DFS_AUTH=open"
             log.info(event("clients need no token", reason=reason))
@@ -90,6 +94,21 @@ class Clients:
         if not shown:
             return ANYBODY
         return THE_CLUSTER if self.has_root(shown) else self._engine.read(lambda txn: self._find(txn, shown))
+
+    def for_files(self, shown: str) -> Principal:
+        """Like `who` and `check`, from the cache. The request must go on to `authorise`. Raises NoToken."""
+        if (who := self.cache.find(shown)) is not None:
+            return who
+        if shown and self.record_of(shown) is None:  # the cluster's key, or no credential of this cluster
+            who = self.who(shown)
+            self.check(who)
+            return who
+        return self.cache.load(shown, partial(self._engine.read, partial(self._with_expiry, shown)))
+
+    def _with_expiry(self, shown: str, txn: ReadTxn) -> tuple[Principal, int | None]:
+        who, known = self._find(txn, shown), _record_of(txn, shown)
+        self.require_valid(txn, who)
+        return who, None if known is None else known.expires_s
 
     def behind_gateway(self, shown: str, *, is_exposed: bool) -> Principal:
         """Return the principal for the token that a gateway's client has sent, which may be empty. Raises NoToken.

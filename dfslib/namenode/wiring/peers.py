@@ -39,6 +39,7 @@ class Peers:
         self.clients: Final = Clients(
             store.engine, self.root, clock.wall_ns, demanded=policy.needs_token, has_secret=has_secret
         )
+        store.engine.watch(self.clients.cache.committed)
         self.limits: Final = Limits(
             settings["DFS_LIMIT_REQUESTS"],
             settings["DFS_LIMIT_BYTES"],

@@ -51,7 +51,8 @@ class Callers:
             except NoToken as error:  # it would concern the gateway's own session
                 raise UnknownKey(error.message) from None
         if caller.key:
-            return self._engine.read(partial(self._key, caller))[1]
+            cache = self._clients.cache
+            return cache.find((caller.key,)) or cache.load((caller.key,), partial(self._with_expiry, caller))
         if isinstance(call, _PUBLIC_CALLS) and self._settings(call.name.bucket).is_public:
             return _PUBLIC
         raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
@@ -69,6 +70,10 @@ class Callers:
         if not first <= call.day <= last:
             raise AccessDenied("the date of the signature is too far from today")
         return Value(signing_key(secret, call.day, call.region))
+
+    def _with_expiry(self, caller: wire.Caller) -> tuple[Principal, int | None]:
+        key, who = self._engine.read(partial(self._key, caller))
+        return who, key.expires_s
 
     def _key(self, caller: wire.Caller, txn: ReadTxn) -> tuple[TokenRecord, Principal]:
         """Return the caller's key and its current rights. Raises UnknownKey."""
