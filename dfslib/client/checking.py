@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import errno
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,6 +16,7 @@ from dfslib.client.results import FileInfo
 from dfslib.client.transport import HttpRequest, NoAnswer, error_of, read_all, read_some
 from dfslib.errors import DfsError, NotFound
 from dfslib.model import BlockId, InodeId, format_block
+from dfslib.security.access_tokens import READ_LASTS_S
 from dfslib.wire import messages, routes
 from dfslib.wire.stripes import LocatedStripe
 
@@ -67,8 +68,9 @@ class Checker:
             where = self._copies(path, info)
             plain = [one for one in where.blocks if one.stripe is None]
             stripes = {one.stripe.stripe.id: one.stripe for one in where.blocks if one.stripe is not None}
-            found = [self._block(BlockId(one.block), one.urls, where.reading) for one in plain]
-            found += [self._stripe(one, where.reading) for one in stripes.values()]
+            token = self._renewing(where.reading, path, info)
+            found = [self._block(BlockId(one.block), one.urls, token) for one in plain]
+            found += [self._stripe(one, token) for one in stripes.values()]
             if not any(block.problems for block in found):
                 break
             now = self._operations.attributes(path, follow=False)
@@ -88,7 +90,20 @@ class Checker:
         answer = self._transport.send(HttpRequest("GET", routes.copies(InodeId(info.ino)), filename=path))
         return self._transport.decode(answer, messages.CopiesBody)
 
-    def _stripe(self, located: LocatedStripe, access_token: str) -> _Block:
+    def _renewing(self, first: str, path: str, info: FileInfo) -> Callable[[], str]:
+        """Return a function that returns a valid access token. Reading a large file outlasts the `first`."""
+        clock = self._transport.timing.clock
+        token, since_s = first, clock()
+
+        def current() -> str:
+            nonlocal token, since_s
+            if clock() - since_s > READ_LASTS_S / 2:
+                token, since_s = self._copies(path, info).reading, clock()
+            return token
+
+        return current
+
+    def _stripe(self, located: LocatedStripe, access_token: Callable[[], str]) -> _Block:
         """Read every shard of a stripe, including the parity."""
         stripe = located.stripe
         problems: list[str] = []
@@ -102,7 +117,7 @@ class Checker:
             size += found.bytes
         return _Block(max(0, good - stripe.data + 1), size, tuple(problems))
 
-    def _block(self, block: BlockId, urls: Sequence[str], access_token: str) -> _Block:
+    def _block(self, block: BlockId, urls: Sequence[str], access_token: Callable[[], str]) -> _Block:
         with self._lock:
             known = self._known.get(block)
         if known is None:
@@ -111,14 +126,14 @@ class Checker:
                 self._known[block] = known
         return known
 
-    def _read_copies(self, block: BlockId, urls: Sequence[str], access_token: str) -> _Block:
+    def _read_copies(self, block: BlockId, urls: Sequence[str], access_token: Callable[[], str]) -> _Block:
         name = f"block {format_block(block)}"
         problems = [] if urls else [f"{name} is not on any reachable datanode"]
         sums: set[str] = set()
         copies = size = 0
         for url in urls:
             try:
-                checksum, length = self._read(f"{url.rstrip('/')}{routes.block(block)}?local=true", access_token)
+                checksum, length = self._read(f"{url.rstrip('/')}{routes.block(block)}?local=true", access_token())
             except (NoAnswer, DfsError) as error:
                 reason = "has no good copy" if isinstance(error, NotFound) else f"cannot be read: {error}"
                 problems.append(f"{name} at {url} {reason}")

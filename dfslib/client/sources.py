@@ -17,10 +17,13 @@ from urllib.parse import urljoin, urlsplit
 from dfslib.client.connections import Response
 from dfslib.client.transport import HttpRequest, NoAnswer, Transport, WrongServer, error_of, os_error, read_all
 from dfslib.errors import DfsError
+from dfslib.security.access_tokens import READ_LASTS_S
 from dfslib.wire import messages, routes
 from dfslib.wire.servers import UNREACHED
 
 _REDIRECTS: Final = (302, 303, 307, 308)
+_MARGIN_S: Final = 10.0
+"""The time allowed for the redirect and the next request to arrive."""
 
 
 class Interrupted(Exception):
@@ -57,6 +60,8 @@ class Sources:
         self._filename = filename
         self._failed: set[str] = set()
         self.url = ""
+        self._renew_s = 0.0
+        """When `url` may have expired. After a suspend the clock is behind, and the datanode's refusal renews it."""
 
     def locate(self) -> None:
         """Ask the namenode for the URL from which to read the file, unless that URL is already known.
@@ -76,6 +81,8 @@ class Sources:
 
         Raises Interrupted for a temporary failure, and otherwise the OSError that the namenode reports.
         """
+        if self._transport.timing.clock() >= self._renew_s:
+            self.url = ""
         if not self.url and (content := self._ask_namenode(headers)) is not None:
             return content
         try:
@@ -115,6 +122,7 @@ class Sources:
                 response.close()
             found = urljoin(url, response.headers.get("Location", ""))
             self.url = self._another(found) if _server(found) in self._failed else found
+            self._renew_s = self._transport.timing.clock() + READ_LASTS_S - _MARGIN_S
             return None
         except WrongServer as failure:
             raise failure.as_os_error() from failure

@@ -1,7 +1,7 @@
 """Access tokens: short-lived signatures, sent in URLs and headers, that each authorise one kind of request.
 
-Times are seconds on the namenode's clock. Expiry is rounded up to a quarter of an hour, so that a signed URL stays the
-same for a while, which caches and resumed downloads rely on.
+Times are seconds on the namenode's clock. Expiry is rounded up to a step, so that a signed URL stays the same for a
+while, which caches rely on. It is checked when a request begins, so a download may take any time.
 """
 
 from __future__ import annotations
@@ -16,10 +16,14 @@ from typing import Final, NamedTuple
 from dfslib.errors import AccessDenied
 from dfslib.security.keys import joined
 
+_MINUTE_S: Final = 60
+"""The unit of a token's expiry."""
 STEP_S: Final = 900
 LASTS_S: Final = 3600
-"""An access token's minimum lifetime. A reader may start late, and a suspended program continues with its old URL."""
+"""The minimum lifetime of an access token between servers, or for writing a block."""
 LONGEST_S: Final = LASTS_S + STEP_S
+READ_LASTS_S: Final = 240
+"""The minimum lifetime of a client's token for reading. It outlives a revocation, so it is five minutes at most."""
 _MAC_BYTES: Final = 18
 PASS: Final = r"[0-9a-f]{1,12}\.[A-Za-z0-9_-]{24}"
 _PASS: Final = re.compile(PASS)
@@ -101,7 +105,13 @@ class ReadingKey(NamedTuple):
 
 
 def sign_access_token(key: bytes, scope: Scope, now_s: float) -> str:
-    end = int(now_s + LASTS_S) // STEP_S + 1
+    end = (int(now_s + LASTS_S) // STEP_S + 1) * STEP_S // _MINUTE_S
+    return f"{end:x}.{_mac(key, scope, end)}"
+
+
+def sign_read_token(key: bytes, scope: Scope, now_s: float) -> str:
+    """Sign an access token with which a client can begin to read for four to five minutes."""
+    end = int(now_s + READ_LASTS_S) // _MINUTE_S + 1
     return f"{end:x}.{_mac(key, scope, end)}"
 
 
@@ -110,9 +120,9 @@ def require_access_token(key: bytes, scope: Scope, text: str, now_s: float) -> f
     end = int(text.partition(".")[0], 16) if _PASS.fullmatch(text) else -1
     if end < 0 or not hmac.compare_digest(text, f"{end:x}.{_mac(key, scope, end)}"):
         raise AccessDenied("the request has no valid signature: get a signed URL from the namenode")
-    if now_s >= end * STEP_S:
+    if now_s >= end * _MINUTE_S:
         raise AccessDenied("the signature has expired: get a new signed URL from the namenode")
-    return end * STEP_S
+    return end * _MINUTE_S
 
 
 def _mac(key: bytes, scope: Scope, end: int) -> str:

@@ -6,6 +6,7 @@ scope and user. A link's paths are relative to what is shared, so that its recip
 
 from __future__ import annotations
 
+from hashlib import blake2b
 from typing import Final
 
 from dfslib.namenode.operations.principal import THE_CLUSTER, Principal
@@ -23,9 +24,17 @@ def alias_of(who: Principal) -> bytes:
     return b"" if who.is_trusted else (_LINK + who.link if who.link else _TOKEN + who.token).encode()
 
 
+def with_rights(who: Principal) -> bytes:
+    """Return an alias that also ends when its user's rights change. An exporter knows only the ids in its URL."""
+    if not who.account:
+        return alias_of(who)
+    rights = b"\0".join([who.numbers, *who.scope.paths])
+    return b"%b.%b" % (alias_of(who), blake2b(rights, digest_size=8).hexdigest().encode())
+
+
 def named_by(alias: bytes) -> Principal:
-    """Undo `alias_of`. The result has only the id, which `Clients.reader` completes."""
-    text = alias.decode("ascii", "replace")[:_ID_MAX]
+    """Undo `alias_of` or `with_rights`. The result has only the id, which `Clients.reader` completes."""
+    text = alias.decode("ascii", "replace")[:_ID_MAX].partition(".")[0]
     if text.startswith(_LINK):
         return Principal(link=text.removeprefix(_LINK))
     return Principal(text.removeprefix(_TOKEN)) if text else THE_CLUSTER

@@ -12,7 +12,7 @@ from yarl import URL
 
 from dfslib.errors import DfsError, ExporterAway, InvalidArgument, Stale
 from dfslib.model import Attr, Entry, InodeId
-from dfslib.namenode.access.aliases import alias_of
+from dfslib.namenode.access.aliases import with_rights
 from dfslib.namenode.cluster.membership.trust import Trust
 from dfslib.namenode.exports.exporters import Exporter, Exporters
 from dfslib.namenode.exports.shares import TUNNEL_WAIT_S, TunnelShares
@@ -247,4 +247,4 @@ async def _pieces(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
 
 
 def _user(who: Principal, generation: int = 0) -> bytes:
-    return routes.with_reader(who.numbers, routes.with_generation(alias_of(who), generation))
+    return routes.with_reader(who.numbers, routes.with_generation(with_rights(who), generation))

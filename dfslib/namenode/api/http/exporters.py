@@ -12,7 +12,7 @@ from aiohttp import web
 
 from dfslib.errors import AccessDenied, Exists, Exported
 from dfslib.model import InodeId, ServerKind
-from dfslib.namenode.access.aliases import named_by
+from dfslib.namenode.access.aliases import named_by, with_rights
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.cluster.membership.acceptance import Acceptance
 from dfslib.namenode.cluster.membership.signed_requests import SignedRequest, signed_handler
@@ -200,8 +200,8 @@ def reader_route(trust: Trust, clients: Clients, engine: MetadataReader) -> web.
     async def check(signed: SignedRequest) -> web.Response:
         within = Params(signed.request.rel_url.raw_query_string, {"within"}).required("within")
         alias, generation = routes.split_generation(within)
-        if alias:
-            clients.reader(named_by(alias))
+        if alias and with_rights(clients.reader(named_by(alias))) != alias:
+            raise AccessDenied("the user's rights have changed: request the path from the namenode again")
         if generation and all(use.generation != generation for use in engine.read(scan_uses)):
             raise AccessDenied("this mount of the volume is fenced")
         return answer_json(messages.HealthBody("ok"))

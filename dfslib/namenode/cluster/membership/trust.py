@@ -221,11 +221,11 @@ class Trust:
 
     def reading(self) -> str:
         """Return an access token to read any block from any datanode."""
-        return access_tokens.sign_access_token(self.readings.used.key, access_tokens.BLOCKS, self.now_s)
+        return access_tokens.sign_read_token(self.readings.used.key, access_tokens.BLOCKS, self.now_s)
 
     def part(self, block: BlockId, start: int, end: int) -> str:
         """Return an access token to read bytes [start, end) of a block from any datanode."""
-        return access_tokens.sign_access_token(
+        return access_tokens.sign_read_token(
             self.readings.used.key, access_tokens.of_part(routes.part(block, start, end)), self.now_s
         )
 
@@ -256,7 +256,8 @@ class Trust:
 
     def exported(self, exporter: NodeId, export: InodeId, path: bytes, user: bytes) -> str:
         """Return the signed URL path of an exported file on its exporter. `user` is the client's uid and group ids."""
-        shown = self._pass_of(exporter, access_tokens.of_exported(export, path, user))
+        known, scope = self._latest.get(exporter), access_tokens.of_exported(export, path, user)
+        shown = "" if known is None else access_tokens.sign_read_token(known.key, scope, self.now_s)
         return routes.with_pass(routes.exported(export, path, user), shown)
 
     def export(self, exporter: NodeId, export: InodeId, user: bytes, *, writes: bool) -> str:
@@ -273,15 +274,15 @@ class Trust:
         if extents is not None:
             layout = encode_inline(InlineLayout(int(now_s * 1000), attr.size, attr.mtime_ns, extents))
         scope = access_tokens.of_file(attr.ino, attr.version, routes.encode_found_at(path), layout)
-        shown = access_tokens.sign_access_token(self.readings.used.key, scope, now_s)
+        shown = access_tokens.sign_read_token(self.readings.used.key, scope, now_s)
         return routes.with_pass(routes.file(attr.ino, attr.version, name, path, attr.mtime_ns, layout), shown)
 
     def tree(self, path: bytes, within: bytes, name: bytes = b"") -> str:
         """Return the signed URL path of a directory's tar archive. `within` is the reader's alias."""
-        shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_tree(path, within), self.now_s)
+        shown = access_tokens.sign_read_token(self.readings.used.key, access_tokens.of_tree(path, within), self.now_s)
         return routes.with_pass(routes.tree(path, within, name), shown)
 
     def batch(self, within: bytes) -> str:
         """Return the signed URL path for reading many files at once. `within` is the reader's alias."""
-        shown = access_tokens.sign_access_token(self.readings.used.key, access_tokens.of_batch(within), self.now_s)
+        shown = access_tokens.sign_read_token(self.readings.used.key, access_tokens.of_batch(within), self.now_s)
         return routes.with_pass(routes.batch(within), shown)

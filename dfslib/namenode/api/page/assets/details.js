@@ -14,6 +14,7 @@ import { share } from "./shares.js";
 const CHECKSUM_MAX_BYTES = 256 << 20; // browsers hash only what is in memory
 const CHECKSUM_TIMEOUT_MS = 600_000;
 const TEXT_MAX_CHARACTERS = 64 << 10;
+const RELOAD_AFTER_MS = 60_000; // a signed URL lasts longer, so an earlier error has another cause
 const MEDIA = { image: "img", video: "video", audio: "audio", pdf: "iframe" };
 const BINARY = /[\0-\x08\x0e-\x1a]/; // escape sequences count as text, because logs contain them
 const TYPES = { file: "File", directory: "Folder", symlink: "Symbolic link" };
@@ -115,8 +116,19 @@ async function showPreview(place, entry, path, signal, isFollowed = false) {
   if (!entry.size) return explain("This file is empty.");
   if (kind === "pdf" && !navigator.pdfViewerEnabled) return explain("No preview: this browser cannot show PDF files here.");
   if (MEDIA[kind]) {
-    const onerror = () => explain("No preview: the file cannot be read, or the browser does not support its format.");
-    return place.replaceChildren(element(MEDIA[kind], { src: url, title: entry.label, controls: true, onerror }));
+    const media = element(MEDIA[kind], { src: url, title: entry.label, controls: true });
+    let loadedAt = Date.now();
+    media.onerror = () => {
+      if (!media.load || Date.now() - loadedAt < RELOAD_AFTER_MS) {
+        return explain("No preview: the file cannot be read, or the browser does not support its format.");
+      }
+      const { currentTime, paused } = media; // a player keeps using the signed URL, which has expired
+      loadedAt = Date.now();
+      media.load();
+      media.currentTime = currentTime;
+      media.autoplay = !paused;
+    };
+    return place.replaceChildren(media);
   }
   explain("Loading…", "spinner");
   try {
