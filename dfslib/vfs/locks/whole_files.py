@@ -95,8 +95,11 @@ class WholeFiles:
         return (volume := self._session.volume) is not None and volume.is_claimed
 
     def begin_return(self, ino: InodeId) -> None:
-        """Stop answering calls for the file, and start to reduce its lock to the holder's real ones."""
-        if (whole := self.files.get(ino)) is not None:
+        """Stop answering calls for the file, and start to reduce its lock to the holder's real ones.
+
+        A call that meets a return in progress is no sign of contention: a busy holder's own calls do that each second.
+        """
+        if (whole := self.files.get(ino)) is not None and not whole.is_wanted.is_set():
             whole.is_wanted.set()
             if self._session.is_alive:  # otherwise its own holder has found it unusable
                 self._note_contention(ino)

@@ -10,6 +10,7 @@ import pytest
 
 from dfslib.errors import WouldBlock
 from dfslib.vfs.filesystem import Lock, LockKind, LockOwner
+from dfslib.wire.session import SetLock
 from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scenario import scenario
 from tests.simulation.mounts.test_volume_holders import Host, holder
@@ -98,3 +99,24 @@ async def test_only_the_real_locks_are_reclaimed_after_a_restart(scene):
 async def test_volume_with_a_scoped_token_answers_lock_calls(scene):
     _, other = await busy_and_other(scene, await scene.token("/volumes"))
     await require_only_real_locks(other)
+
+
+@scenario(1)
+async def test_own_call_during_the_return_of_a_whole_file_is_no_contention(scene):
+    busy, _ = await busy_and_other(scene)
+    session, is_returning = busy.host.vfs._session, asyncio.Event()
+    call = session.call
+
+    async def slowly(operation, **options):
+        answer = await call(operation, **options)
+        if isinstance(operation, SetLock):
+            is_returning.set()
+            await sleep(0.01)
+        return answer
+
+    session.call = slowly
+    await is_returning.wait()
+    await busy.cycle(10)
+    asked = counted(busy.host.vfs)
+    await busy.cycle(20)
+    assert "SetLock" not in asked
