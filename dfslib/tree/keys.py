@@ -485,6 +485,10 @@ def versioned_parent(version_key: bytes) -> InodeId:
     return InodeId(_STATE.unpack_from(version_key)[1])
 
 
+def ranked_project(ranked_key: bytes) -> InodeId:
+    return InodeId(_RANKED.unpack(ranked_key)[1])
+
+
 def ranked_stamp(ranked_key: bytes) -> int:
     return int(_RANKED.unpack(ranked_key)[3])
 

@@ -155,7 +155,8 @@ async def evicting_story(world):
     await world.finish()
 
 
-@pytest.mark.parametrize("number", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(1, 20))])
+@pytest.mark.slow
+@pytest.mark.parametrize("number", range(20))
 def test_eviction_takes_only_the_chosen_files_from_automatic_snapshots(number, monkeypatch):
     world = EvictingWorld(chance())
     monkeypatch.setattr(block_source, "read_block", world.parts.read_block)

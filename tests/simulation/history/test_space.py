@@ -378,7 +378,8 @@ async def test_a_filling_metadata_disk_costs_the_versions_of_the_project_with_mo
     for name, count in (("papers", 2), ("builds", 20)):
         await scene.call("PUT", f"/projects/{name}?parents=true")
         for number in range(count):
-            await delete_tree(scene, f"{name}/{number}", 0.25)
+            await scene.write(f"/{name}/{number}", content(0.25))
+            await scene.call("DELETE", f"/fs/{name}/{number}")
     await sleep(5)
     scene.namenode.disk.free_bytes = 560 * MIB
     await sleep(20)

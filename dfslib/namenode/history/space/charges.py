@@ -7,6 +7,7 @@ was taken, and none is taken while the project is over its quota.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple
@@ -35,6 +36,7 @@ class Charges:
         self._engine = engine
         self._meter = meter
         self._monotonic = monotonic
+        self._lock = asyncio.Lock()
         self._stored: Usage = meter.complete
         """The measurement whose figures are in the records."""
         self._admitted: list[_Admitted] = []
@@ -44,10 +46,11 @@ class Charges:
     async def run_once(self) -> None:
         """Store the figures of the last measurement."""
         self._meter.is_watched = bool(self._engine.read(self._covered))
-        if (usage := self._meter.complete) is not self._stored:
-            if self._engine.read(partial(_changes, usage.charged)):
-                await self._engine.transact(partial(_store, usage.charged))
-            self._stored = usage
+        async with self._lock:
+            if (usage := self._meter.complete) is not self._stored:
+                if self._engine.read(partial(_changes, usage.charged)):
+                    await self._engine.transact(partial(_store, usage.charged))
+                self._stored = usage
 
     async def refresh(self, project: InodeId | None = None) -> None:
         """Bring the figures up to date, if snapshots may count for `project`, or by default for any project."""

@@ -8,10 +8,12 @@ space keeps falling, and in proportion to that: a disk that merely stays low kee
 
 from __future__ import annotations
 
+import asyncio
 import logging
+from bisect import bisect_right
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from heapq import nlargest
 from itertools import islice
 from math import ceil
 from os import statvfs_result
@@ -25,7 +27,6 @@ from dfslib.runtime.logs import event
 from dfslib.tree import keys, versions
 from dfslib.tree.projects import NO_PROJECT
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, prefix_end
-from dfslib.tree.versions import Version
 
 log = logging.getLogger("dfs.history")
 
@@ -63,8 +64,8 @@ class OwnDisk:
         self._space = space
         self._wall_ns = wall_ns
         self._steps: int | None = None
-        self._versions_due = 0
-        """The number of versions that are still to be dropped."""
+        self._due: Counter[InodeId] = Counter()
+        """By project: the number of versions that are still to be dropped."""
         self.has_space = True
         """Whether automatic snapshots may be taken. Any thread may read it."""
 
@@ -83,54 +84,47 @@ class OwnDisk:
         reason = f"the disk of namenode {url} is nearly full" if url else "the namenode's disk is nearly full"
         free = {} if url else {"free": space.f_bavail * space.f_frsize}
         if steps > before + 1:
-            self._versions_due = 0
-        if share > 0:
-            self._versions_due += ceil(share * max(0, self._engine.read(_count_files) - self._versions_due))
+            self._due = Counter()
+        elif share > 0 and (steps != before or not self._due):
+            self._due = _to_drop(await asyncio.to_thread(self._engine.read, _count), self._due, share)
         if share > 0 and self._engine.read(partial(_oldest, share)):
             names = ",".join(await self._engine.transact(partial(_remove_oldest, share, self._wall_ns())))
             log.warning(event("automatic snapshots deleted", reason=reason, **free, names=names))
-        if count := await self._drop_versions():
-            log.warning(event("versions deleted", reason=reason, **free, count=count))
-
-    async def _drop_versions(self) -> int:
-        """Drop some of the versions that are due, or of all if there is no space, and return their number."""
         total = 0
         for _ in range(_BATCHES):
-            limit = min(_BATCH, self._versions_due) if self.has_space else _BATCH
-            choose = partial(_first_to_go, limit, is_any=not self.has_space)
-            if not limit or not self._engine.read(choose):
-                self._versions_due = 0
-                break
-            count = await self._engine.transact(partial(_drop, choose, self._wall_ns()))
-            self._versions_due = max(0, self._versions_due - count)
-            total += count
-        return total
+            for project, due in self._due.most_common(1):
+                limit = min(_BATCH, due)
+                total += (count := await self._engine.transact(partial(_drop, project, limit, self._wall_ns())))
+                self._due -= Counter({project: count if count == limit else due})
+        if total:
+            log.warning(event("versions deleted", reason=reason, **free, count=total))
 
 
-def _count_files(txn: ReadTxn) -> int:
-    return sum(held.files for _, held in versions.scan_held(txn))
+def _count(txn: ReadTxn) -> Counter[InodeId]:
+    """Count each project's versions. Links and directories take as much metadata as files."""
+    return Counter(keys.ranked_project(key) for key, _ in txn.scan(keys.RANKED, prefix_end(keys.RANKED)))
 
 
-def _first_to_go(limit: int, txn: ReadTxn, *, is_any: bool) -> list[Version]:
-    """Return the shortest-lived files of the project that has the most. With `is_any`, any versions will do."""
-    start, end = keys.RANKED, prefix_end(keys.RANKED)
-    if not is_any:
-        counts = nlargest(2, ((held.files, project) for project, held in versions.scan_held(txn)))
-        if not counts:
-            return []
-        (most, project), (second, _) = [*counts, (0, InodeId(0))][:2]
-        limit = min(limit, max(1, most // _BATCH, most - second))  # until another project has about as many
-        start = keys.ranked_group(project, 0)
-        end = prefix_end(keys.ranked_group(project, versions.NO_DATA))
-    found = (versions.find(txn, InodeId(keys.last_number(key))) for key, _ in txn.scan(start, end))
-    return list(islice((one for one in found if one is not None and (is_any or not one.attr.is_dir)), limit))
+def _to_drop(counts: Counter[InodeId], due: Counter[InodeId], share: float) -> Counter[InodeId]:
+    """Return what to drop so that `share` of the versions that are not `due` go too, from the projects with most."""
+    left = counts - due
+
+    def kept_up_to(level: int) -> int:
+        return sum(min(level, count) for count in left.values())
+
+    level = bisect_right(range(max(left.values(), default=0) + 1), (1 - share) * left.total(), key=kept_up_to) - 1
+    return counts - Counter({project: min(level, count) for project, count in left.items()})
 
 
-def _drop(choose: Callable[[ReadTxn], list[Version]], now_ns: int, txn: Txn) -> int:
-    found = choose(txn)
+def _drop(project: InodeId, limit: int, now_ns: int, txn: Txn) -> int:
+    """Drop a project's shortest-lived files, and then its oldest versions without data. Return their number."""
+    ranked = txn.scan(keys.ranked_group(project, 0), keys.ranked_group(InodeId(project + 1), 0))
+    found = list(filter(None, (versions.find(txn, InodeId(keys.last_number(key))) for key, _ in islice(ranked, limit))))
     for one in found:
         versions.drop(txn, one)
-    losses.record(txn, [(one.attr.project, Loss(one.time_ns, 1, one.attr.allocated)) for one in found], now_ns)
+    losses.record(
+        txn, [(project, Loss(one.time_ns, 1, one.attr.allocated)) for one in found if not one.is_evicted], now_ns
+    )
     return len(found)
 
 
