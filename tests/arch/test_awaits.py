@@ -37,7 +37,6 @@ EXCEPTIONS = {
         "FollowerDisks.steps_left",
     ): "only one periodic task calls it",
     ("dfslib/namenode/history/space/charges.py", "Charges.run_once"): "it holds its lock",
-    ("dfslib/namenode/history/space/own_disk.py", "OwnDisk.run_once"): "only one periodic task calls it",
 }
 """Functions that are right all the same, and why."""
 

@@ -84,7 +84,10 @@ async def test_the_project_that_holds_most_loses_its_shortest_lived_files(scene)
 
 @scenario(1, DFS_GARBAGE_DELAY="3600")
 async def test_small_files_that_share_blocks_give_way(scene):
-    await with_disks(scene, 6)
+    await scene.stop(datanode := scene.datanodes[0])
+    datanode.set("DFS_RESERVED_SPACE", "1M")  # for the metadata archive, because compaction may take all the rest
+    datanode.start()
+    await with_disks(scene, 7)
     await gather(*(scene.write(f"/old/{number}", content(0.1)) for number in range(45)))
     await scene.call("DELETE", "/fs/old?recursive=true")
     await scene.write("/large", content(3))

@@ -14,7 +14,7 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
 from dfslib.namenode.cluster.health import rules
-from dfslib.namenode.cluster.health.facts import Facts, Loss, Skew, Snapshots, Space
+from dfslib.namenode.cluster.health.facts import Facts, Loss, Skew, Space
 from dfslib.namenode.cluster.health.follower_clocks import FollowerClocks
 from dfslib.namenode.cluster.health.rules import assess
 from dfslib.runtime.clock_offset import ClockOffset
@@ -35,6 +35,10 @@ NODES = [
 ]
 WELL = Facts(ClusterBody("c", "1", 7, "3", 2, 1.0, 0, NODES, metadata=MetadataBody(log_copy="a")))
 MOUNT = MountBody("host\x1b:/mnt", True, "1", 0, 0, 0, 0, 0, 0)
+
+
+def snapshots(facts, **changes):
+    return facts._replace(snapshots=facts.snapshots._replace(**changes))
 
 
 def cluster(facts, **changes):
@@ -86,8 +90,8 @@ INDEPENDENT = {
     "metadata_on_one_disk": ("degraded", lambda f: metadata(f, log_copy="", log_alone=True)),
     "namenodes_degraded": ("degraded", lambda f: cluster(f, group=GroupBody([], [WarningBody("2 is away", "x")]))),
     "approval_pending": ("degraded", lambda f: f._replace(waiting=1)),
-    "snapshots_overdue": ("degraded", lambda f: f._replace(snapshots=Snapshots(overdue=[("/team", "")]))),
-    "history_evicted": ("degraded", lambda f: f._replace(snapshots=Snapshots(losses=[Loss("/a\nb", 2, GIB, 1)]))),
+    "snapshots_overdue": ("degraded", lambda f: snapshots(f, overdue=[("/team", "")])),
+    "history_evicted": ("degraded", lambda f: snapshots(f, losses=[Loss("/a\nb", 2, GIB, 1)])),
     "mount_blocking": ("degraded", lambda f: mount(f, blocking_s=9.0)),
     "mount_changes_failed": ("degraded", lambda f: mount(f, lost=1)),
     "exports_unreachable": ("degraded", lambda f: cluster(f, exports=[ExportBody("/a\nb", "x", "away")])),
