@@ -54,14 +54,6 @@ class Disk(ABC):
         Raises BlockingIOError if the first byte is not cached. Some kernels then start reading it, but not Linux 6.1.
         """
 
-    def has_fast_syncs(self) -> bool:
-        """Return whether `sync_data` has lately been so fast that an event loop may call it for a small write.
-
-        Handing such a sync to a thread and back costs as much as the sync. If the disk stalls, the process pauses for
-        that one sync, and the next ones use a thread again. Never raises.
-        """
-        return False
-
     def can_sync_filesystem(self, fd: int) -> bool:
         """Return whether `sync_filesystem` makes writes durable on the file system of this file."""
         return True

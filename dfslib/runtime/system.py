@@ -39,10 +39,6 @@ overlayfs it never reports failed writeback, which the kernel records in the upp
 """
 _CLOCK_REALTIME_COARSE: Final = 5
 """The Linux clock from which files get their timestamps."""
-_FAST_SYNC_S: Final = 0.001
-"""An event loop may wait this long for a sync, on average. That is about as long as it takes for one change."""
-_SYNCS_AVERAGED: Final = 16
-"""With this weight, one sync of 16 ms makes a disk slow, and a stall of a second keeps it so for 70 syncs."""
 
 
 def _since_boot_s() -> float:
@@ -64,19 +60,11 @@ def _has_journal(fd: int) -> bool:
 class SystemDisk(Disk):
     """The `Disk` that makes real system calls."""
 
-    _mean_sync_s = 4 * _FAST_SYNC_S
-    """The moving average of `sync_data`, which starts as slow. Threads may lose each other's updates."""
-
     def sync_file(self, fd: int) -> None:
         os.fsync(fd)
 
     def sync_data(self, fd: int) -> None:
-        began_s = time.monotonic()
         os.fdatasync(fd)
-        self._mean_sync_s += (time.monotonic() - began_s - self._mean_sync_s) / _SYNCS_AVERAGED
-
-    def has_fast_syncs(self) -> bool:
-        return self._mean_sync_s < _FAST_SYNC_S
 
     def sync_filesystem(self, fd: int) -> None:
         if _libc_syncfs is None:

@@ -108,13 +108,6 @@ class StandbyLog:
             self._writer += 1
             return self._writer
 
-    def is_brief(self, writer: int, batch: Batch) -> bool:
-        """Return whether `apply` needs only one small write and one fast sync, so that the event loop may call it."""
-        match batch.changes:
-            case [Append(name, [record])] if writer == self._writer and (file := self._open.get(name)) is not None:
-                return len(record) < min(file.padding_bytes, _PADDED_APPEND_MAX_BYTES) and self._disk.has_fast_syncs()
-        return False
-
     def apply(self, writer: int, batch: Batch) -> None:
         """Apply a batch of appends and deletions. The appends are durable on return.
 

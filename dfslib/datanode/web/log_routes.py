@@ -62,10 +62,7 @@ async def _receive_batches(services: Services, socket: web.WebSocketResponse) ->
     try:
         while (message := await socket.receive()).type is WSMsgType.BINARY:
             batch = decode_batch(message.data)
-            if services.log.is_brief(writer, batch):
-                services.log.apply(writer, batch)
-            else:
-                await services.log_thread.call(partial(services.log.apply, writer, batch))
+            await services.log_thread.call(partial(services.log.apply, writer, batch))
             await socket.send_bytes(b"")
     except (DfsError, *UNDECODABLE, ConnectionResetError) as error:
         log.warning(event("standby log connection closed", reason=error))

@@ -21,14 +21,11 @@ from dfslib.namenode.replication.log.port import CommitLog, Record
 from dfslib.namenode.replication.log.tail import LogTail
 from dfslib.namenode.store.applier import Applier, Prepared
 from dfslib.namenode.store.draft import Draft
-from dfslib.namenode.store.sequencer import Defer
+from dfslib.namenode.store.sequencer import InThread
 from dfslib.namenode.store.watchers import Watchers
-from dfslib.runtime.ports import Ports
 from dfslib.tree.transactions.engine import CHECKSUMS, ReadTxn, Summed, Writes
 
 _FLUSH_AFTER_S: Final = 1.0
-_BRIEF_BYTES_MAX: Final = 32 << 10
-"""Up to this size, a record takes about as long to sync as a single page."""
 _RECORD_BYTES_MAX: Final = 120 << 20
 """Below the limit of log/encoding.py. A group refuses a larger commit; a single namenode writes it to LMDB alone."""
 _LOADED_BYTES_MAX: Final = 64 << 20
@@ -57,15 +54,14 @@ class Committer:
         tail: LogTail,
         watchers: Watchers,
         schema: Schema,
-        ports: Ports,
+        monotonic_s: Callable[[], float],
     ) -> None:
         self._applier = applier
         self._log = log
         self._tail = tail
         self._watchers = watchers
         self._schema = schema
-        self._monotonic_s = ports.clock.monotonic_s
-        self._disk = ports.disk
+        self._monotonic_s = monotonic_s
         self._loaded_bytes = 0
         self.flush_at_s = 0.0
         self.is_in_doubt = False
@@ -76,14 +72,14 @@ class Committer:
     def commit(self, draft: Draft) -> None:
         self._commit(*self._prepare(draft), rewrites_all=_converts_checksums(draft))
 
-    def start(self, draft: Draft, run: Attempt, defer: Defer) -> None:
-        """Start committing a draft from the event loop, passing any step that may block to `defer`.
+    def start(self, draft: Draft, run: Attempt, in_thread: InThread) -> None:
+        """Start committing a draft from the event loop, passing any step that may block to `in_thread`.
 
         `run` wraps the last step, and answers the callers according to its outcome.
         """
         commit, record = self._prepare(draft)
         if record is None or not (commit.can_stay_in_memory and self._may_buffer() and self._log.reserve(record, None)):
-            defer(partial(run, partial(self._commit, commit, record, rewrites_all=_converts_checksums(draft))))
+            in_thread(partial(run, partial(self._commit, commit, record, rewrites_all=_converts_checksums(draft))))
             return
 
         def logged(error: Exception | None) -> None:
@@ -96,8 +92,7 @@ class Committer:
             # The standby does not get the changes for events, so a commit that has some must be written here first.
             if record.changes is None:
                 self._tail.append(record)
-            is_brief = not self._log.is_shared and draft.size <= _BRIEF_BYTES_MAX and self._disk.has_fast_syncs()
-            defer(partial(run, partial(self._log_then_apply, commit, record, buffers=True)), is_brief=is_brief)
+            in_thread(partial(run, partial(self._log_then_apply, commit, record, buffers=True)))
 
     def adopt(self, number: int, writes: Writes) -> None:
         """Log and apply a commit that was recovered from the standby datanode's copy of the log."""

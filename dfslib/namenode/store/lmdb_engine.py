@@ -32,7 +32,7 @@ from dfslib.namenode.store.environment import DATA, Syncs, own_folder
 from dfslib.namenode.store.failures import DAMAGE, NO_DAMAGE, caller_error, is_disk_failure, is_full
 from dfslib.namenode.store.follower import open_member_store
 from dfslib.namenode.store.replay import read_old_log
-from dfslib.namenode.store.sequencer import Defer, Finish, Queued, Sequencer, Settlement
+from dfslib.namenode.store.sequencer import Finish, InThread, Queued, Sequencer, Settlement
 from dfslib.namenode.store.store_file import WrittenByOthers
 from dfslib.namenode.store.undo import UndoLog
 from dfslib.namenode.store.watchers import Watchers
@@ -131,7 +131,9 @@ class LmdbEngine:
                 raise InputOutput(f"the metadata cannot be opened: {error}", str(self._path)) from error
             raise
         commit_log = self._local_log if self._leader is None else self._leader.log
-        self._committer = Committer(self._applier, commit_log, self.tail, self._watchers, self._schema, self._ports)
+        self._committer = Committer(
+            self._applier, commit_log, self.tail, self._watchers, self._schema, self._ports.clock.monotonic_s
+        )
         self._sequencer.thread.start()
         self._opened = True
 
@@ -368,7 +370,7 @@ class LmdbEngine:
         committer.commit(draft)
         return outcomes
 
-    def start(self, group: Sequence[Queued], defer: Defer, finish: Finish) -> bool:
+    def start(self, group: Sequence[Queued], in_thread: InThread, finish: Finish) -> bool:
         # The commit thread starts each memtable, and so knows when to flush it.
         if (due_in_s := self.due_in_s()) is None or due_in_s <= 0:
             return False
@@ -393,9 +395,9 @@ class LmdbEngine:
 
         if draft.is_change:
             try:
-                self._committer.start(draft, attempt, defer)
+                self._committer.start(draft, attempt, in_thread)
             except Exception as error:  # noqa: BLE001 - the callers get it
-                defer(partial(fail, error))  # which may wait for the event loop
+                in_thread(partial(fail, error))  # which may wait for the event loop
         elif outcomes:
             finish(self._unchanged(outcomes))
         return bool(outcomes)

@@ -1,8 +1,8 @@
 """Orders transactions into groups, and commits one group at a time.
 
 The event loop dispatches a group at the end of its turn, or when the previous one is finished. It runs one or
-two `Short` transactions itself, because waking a thread costs more than such a transaction. It also syncs the log
-itself if that is fast and no other transaction waits. All else, and the periodic flush, runs in the commit thread.
+two `Short` transactions itself, and leaves only the wait for the log to another thread, because waking a thread costs
+more than such a transaction. All other groups, and the periodic flush, run in the commit thread.
 """
 
 from __future__ import annotations
@@ -51,12 +51,8 @@ class Settlement(msgspec.Struct, frozen=True):
 _is_short: Final = attrgetter("is_short")
 
 Finish = Callable[[list[Settlement]], None]
-
-
-class Defer(Protocol):
-    def __call__(self, job: Callable[[], None], *, is_brief: bool = False) -> None:
-        """Have `job` run in the commit thread. One that `is_brief` may run in the event loop's next turn instead."""
-        ...
+InThread = Callable[[Callable[[], None]], None]
+"""Has a function run in the commit thread."""
 
 
 class Target(Protocol):
@@ -69,7 +65,7 @@ class Target(Protocol):
         """
         ...
 
-    def start(self, group: Sequence[Queued], defer: Defer, finish: Finish) -> bool:
+    def start(self, group: Sequence[Queued], in_thread: InThread, finish: Finish) -> bool:
         """Start committing `group` on the event loop, and call `finish` with the outcomes, from either thread.
 
         Returns False if the group must go through `commit` instead.
@@ -115,7 +111,7 @@ class Sequencer:
         """Make the commit thread exit once everything is committed and flushed. This needs no running event loop."""
         with self._lock:
             self._is_ending = True
-        self._start_deferred(is_brief=False)
+        self._queue_deferred()
         self._jobs.put(None)
 
     def _dispatch(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -129,21 +125,16 @@ class Sequencer:
         if not short or not self._target.start(short, partial(self._defer, loop), self._finish):
             self._jobs.put(self._commit_waiting)
 
-    def _defer(self, loop: asyncio.AbstractEventLoop, job: Callable[[], None], *, is_brief: bool = False) -> None:
-        """Start a job once the loop has sent the commit to the standby, which has the longer way."""
+    def _defer(self, loop: asyncio.AbstractEventLoop, job: Callable[[], None]) -> None:
+        """Queue a job for the thread once the loop has sent the commit to the standby, which has the longer way."""
         with self._lock:
             self._deferred = job
-        loop.call_soon(self._start_deferred, is_brief)
+        loop.call_soon(self._queue_deferred)
 
-    def _start_deferred(self, is_brief: bool) -> None:
+    def _queue_deferred(self) -> None:
         with self._lock:
             job, self._deferred = self._deferred, None
-            is_alone = len(self._waiting) == 1
-        if job is None:
-            return
-        if is_brief and is_alone:
-            job()
-        else:
+        if job is not None:
             self._jobs.put(job)
 
     def _commit_waiting(self) -> None:

@@ -73,10 +73,6 @@ class DiskPort(port.Disk):
     def sync_data(self, fd: int) -> None:
         self.sync_file(fd)
 
-    def has_fast_syncs(self) -> bool:
-        """Half of the time on a healthy disk. A sync on the event loop takes no time here."""
-        return self._disk is not None and self._disk.slowness <= 1 and self._chance.random() < 0.5
-
     def sync_filesystem(self, fd: int) -> None:
         if self._disk is not None:
             self._sync(self._disk, self._disk.look_at_all())

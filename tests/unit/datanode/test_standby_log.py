@@ -13,7 +13,7 @@ import pytest
 
 from dfslib.datanode.store.standby_log import StandbyLog
 from dfslib.runtime.system import EXECUTOR, SystemDisk
-from dfslib.wire.log import MESSAGE_MAX, Append, Batch, Keep, log_frame, read_log
+from dfslib.wire.log import MESSAGE_MAX, Append, Batch, log_frame, read_log
 
 NAME: Final = f"{1:06}-{1:020}-0123abcd"
 
@@ -90,19 +90,3 @@ def test_the_next_process_finds_the_last_position(tmp_path: Path) -> None:
     keep(tmp_path, [b"record"] * 5)
     with opened(tmp_path, NotingDisk()) as log:
         assert log.position == "004"
-
-
-def test_only_a_small_record_that_fits_the_padding_of_a_fast_disk_is_brief(tmp_path, monkeypatch):
-    disk, small = NotingDisk(), Batch(1, [Append(NAME, [bytes(5000)])])
-    monkeypatch.setattr(disk, "has_fast_syncs", lambda: True)
-    with opened(tmp_path, disk) as log:
-        writer = log.begin()
-        assert not log.is_brief(writer, small), "it creates the file"
-        log.apply(writer, Batch(1, [Append(NAME, [bytes(100_000)])]))
-        assert not log.is_brief(writer, small), "it grows the file"
-        log.apply(writer, small)
-        assert log.is_brief(writer, small)
-        assert not log.is_brief(writer, Batch(1, [Append(NAME, [bytes(50_000)])]))
-        assert not log.is_brief(writer, Batch(1, [*small.changes, Keep([NAME])]))
-        monkeypatch.setattr(disk, "has_fast_syncs", lambda: False)
-        assert not log.is_brief(writer, small)
