@@ -53,11 +53,12 @@ def test_churn_costs_only_its_own_history(tenants):
     wait_until(lambda: tenants.history_mib() in ({"/papers": 2, "/builds": n} for n in (27, 36)), "it is measured")
     assert len(tenants.builds.history("/builds/image").versions) in (4, 5)
     tenants.papers.undelete("/papers/thesis", to="/papers/back")
-    tenants.papers.truncate("/papers/back", 1)
+    tenants.papers.rm("/papers/back")
+    wait_until(lambda: tenants.history_mib()["/papers"] == 2, "the copy has become a version")
     assert "history_evicted" in str(tenants.admin.status().health.findings)
     assert "/builds" not in str(tenants.papers.status().health.findings)
     assert [line.split()[-1] for line in tenants.run("df", "-h").stdout.splitlines()[-2:]] == ["/builds", "/papers"]
-    assert tenants.run("du", "-sb", "--history", "/papers").stdout == f"1\t{2 * MIB}\t/papers\n"
+    assert tenants.run("du", "-sb", "--history", "/papers").stdout == f"0\t{2 * MIB}\t/papers\n"
     assert tenants.run("quota", "ls", "/papers").stdout.split()[-2:] == ["2.0M", "/papers"]
     assert json.loads(tenants.run("df", "--json", "/papers").stdout)["snapshot_bytes"] == 2 * MIB
 

@@ -109,14 +109,16 @@ class DatanodeSpace:
     async def run_once(self) -> None:
         """Update the figures of `HeldSpace`, and evict files if space is short."""
         held = self._held
-        is_short = self._may_exist() and self._available(Counter()) < self._headroom()
+        nodes = self._alive()
+        is_ample = min([node.available_bytes for node in nodes], default=0) > sum([node.used for node in nodes])
+        is_short = not is_ample and self._may_exist() and self._available(Counter()) < self._headroom()
         for_s = _AWAITED_S if held.demands else _SHORT_S if is_short else _RELAXED_S
         await self._meter.advance(for_s, is_needed=is_short or bool(held.demands))
         usage, as_of_s = self._meter.usage, self._meter.as_of_s
         total, can_compact, compaction_bytes = self._holdings(usage)
         is_short = is_short and self._available(Counter()) < _FREE_SHARE * self._available(total)
         is_arriving = self._monotonic() - self._dropped_s < _ARRIVED_S
-        low = self._low_disks(total) if total else []
+        low = self._low_disks(total) if total and not is_ample else []
         helped = [disk for disk in low if not disk.is_too_small]
         is_needed = bool(total) and (is_short or bool(held.demands) or bool(helped))
         is_freeing = self._engine.read(freeing.has_work)

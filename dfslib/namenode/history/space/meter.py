@@ -20,9 +20,9 @@ _REQUEST_S: Final = 1.0
 """How long a request measures before it takes the previous result."""
 _AGE_MIN_S: Final = 5.0
 _AGE_MAX_S: Final = 300.0
-_VERSIONS_PER_S: Final = 20
-"""While nobody needs it, a result is renewed after a time that grows with the number of versions, within these bounds.
-Otherwise measuring would cost more than deleting small files does.
+_FEW_VERSIONS: Final = 50
+"""While nobody needs it, a result is renewed after the longer time, unless there are only this many versions. Otherwise
+measuring would cost more than deleting small files does.
 """
 _NOTABLE_BYTES: Final = 32 << 20
 """A result is renewed after the shortest time if history has grown or shrunk by this much."""
@@ -71,7 +71,7 @@ class Meter:
         self._running: _Pass | None = None
         self._checked_s = self._settled_s = float("-inf")
         self.is_watched = False
-        """Whether quotas depend on the result. It is then renewed without waiting for the shortest time."""
+        """Whether quotas depend on the result. It is then renewed as soon as the size of history changes."""
 
     @property
     def complete(self) -> Usage:
@@ -144,10 +144,11 @@ class Meter:
         self._checked_s = now_s
         new, old = self._engine.read(_read_counters), last.counters
         is_similar = (new.generation, new.snapshots) == (old.generation, old.snapshots)
-        is_similar = is_similar and abs(new.size_bytes - old.size_bytes) < _NOTABLE_BYTES
+        is_similar = is_similar and abs(new.size_bytes - old.size_bytes) < (1 if self.is_watched else _NOTABLE_BYTES)
+        is_cheap = new.versions <= _FEW_VERSIONS
         if not new.size_bytes:
             self._last = _Pass(now_s, commit, new, last.position)
-        elif is_needed or not is_similar or now_s - last.began_s >= min(_AGE_MAX_S, new.versions / _VERSIONS_PER_S):
+        elif is_needed or not is_similar or is_cheap or now_s - last.began_s >= _AGE_MAX_S:
             self._running = _Pass(now_s, commit, new, self._engine.read(measuring.start))
 
     async def refresh(self) -> None:
