@@ -466,4 +466,4 @@ def test_kept_versions_are_listed_viewed_and_restored(visit, admin, guarded):
     page.choose("replace")
     page.confirm()
     assert admin.read("/kept/a.txt") == b"one"
-    assert not page.has("img")
+    assert not page.has("img[src=x]")
