@@ -144,6 +144,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `acl` (see tree/acls.py), `default_acl` and `capability` (`security.capability`) are empty if absent. They are
     stored here because permission checks and writes need them without another request.
     `project` is the top directory of the project that the inode belongs to, or 0.
+    `is_team` is set for a team folder and what is in it (tree/teams.py).
     """
 
     ino: InodeId
@@ -168,6 +169,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     default_acl: bytes = b""
     capability: bytes = b""
     project: InodeId = InodeId(0)
+    is_team: bool = False
 
     @property
     def is_dir(self) -> bool:

@@ -7,11 +7,11 @@ import errno
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from dfslib.cli import find_tests
-from dfslib.cli.arguments import whole_number
+from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command, add_json
 from dfslib.cli.find_tests import Test
 from dfslib.cli.invocation import Invocation, UsageError
@@ -20,7 +20,7 @@ from dfslib.cli.paths import expand_for_read, expand_for_removal, remote_path
 from dfslib.client.walking import ANY_DEPTH, Found
 
 _WITH_VALUE: Final = {
-    "name", "iname", "path", "type", "size", "mtime", "mmin", "newer", "maxdepth", "mindepth",
+    "name", "iname", "path", "type", "size", "mtime", "mmin", "newer", "maxdepth", "mindepth", "user", "group",
 }  # fmt: skip
 _ACTIONS: Final = frozenset({"print", "print0", "delete", "exec"})
 _Part = tuple[str, Any]
@@ -55,6 +55,8 @@ def _configure(parser: argparse.ArgumentParser) -> None:
     word("mtime", "modified N days ago; +7: over 7 days ago, -1: within a day", metavar="N", type=find_tests.days_old)
     word("mmin", "like -mtime, in minutes", metavar="N", type=find_tests.minutes_old)
     word("newer", "modified after this file in DFS", metavar="PATH", type=remote_path)
+    word("user", "owned by this user of the cluster, or this uid", metavar="NAME", type=nonempty)
+    word("group", "belongs to this group of the cluster, or this gid", metavar="NAME", type=nonempty)
     word("empty", "an empty file or directory", nargs=0)
     word("not", "negate the next test; also !", nargs=0)
     word("o", "match either of two expressions", nargs=0)
@@ -162,12 +164,22 @@ class _Expression:
         if name == "newer":
             than = self._invocation.namenode.stat(value).mtime_ns
             return lambda found: found.info.mtime_ns > than
+        if name == "user":
+            uid = self._number(value, self._invocation.namenode.uid_of)
+            return lambda found: found.info.uid == uid
+        if name == "group":
+            gid = self._number(value, self._invocation.namenode.gid_of)
+            return lambda found: found.info.gid == gid
         if name == "exec":
             return self._exec(value.split("\0"))
         own: dict[str, Test] = {
             "empty": self._is_empty, "print": self._print, "print0": self._print0, "delete": self._delete,
         }  # fmt: skip
         return own.get(name) or value
+
+    @staticmethod
+    def _number(text: str, look_up: Callable[[str], int]) -> int:
+        return int(text) if text.isdecimal() else 0 if text == "root" else look_up(text)
 
     def _is_empty(self, found: Found) -> bool:
         if not found.info.is_dir:

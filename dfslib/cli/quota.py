@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from dfslib.client.administration import Limit
 
 
-def _size(text: str) -> Limit:
+def size_limit(text: str) -> Limit:
     if text.lower() == "none":
         return "none"
     try:
@@ -38,7 +38,7 @@ def _count(text: str) -> Limit:
 def _configure(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("action", choices=("set", "ls", "rm"), metavar="set|ls|rm", help="see the examples")
     parser.add_argument("path", metavar="DIR", nargs="?", type=remote_path, help="a directory")
-    parser.add_argument("size", metavar="SIZE", nargs="?", type=_size, help="set: a size such as 100G, or none")
+    parser.add_argument("size", metavar="SIZE", nargs="?", type=size_limit, help="set: a size such as 100G, or none")
     parser.add_argument("--files", metavar="N", type=_count, help="set: the most files and directories, or none")
     add_project_arguments(parser)
 

@@ -27,6 +27,7 @@ from dfslib.client.snapshots import Snapshots
 from dfslib.client.special_files import Sink, write_all
 from dfslib.client.transfers import JOBS, TransferOptions, ignore_file, raise_error
 from dfslib.client.transport import Transport
+from dfslib.client.users import Users
 from dfslib.client.volumes import Volumes
 from dfslib.client.walking import OnError, Walker
 from dfslib.runtime.shown_token import TokenSource
@@ -48,7 +49,7 @@ _READ_AGAIN_MAX = 10
 """How often `cat` restarts if the file is replaced while it is being read."""
 
 
-class HttpNameNode(Administration, Snapshots, Volumes):
+class HttpNameNode(Administration, Snapshots, Users, Volumes):
     """A client for the DFS cluster whose namenode is at `url`.
 
     Paths are strings, bytes or path objects; the leading slash is optional, and strings are encoded with `os.fsencode`.

@@ -223,9 +223,11 @@ class Operations:
         headers = {"If-Match": if_match} if if_match else {}
         self.transport.send(file_request("DELETE", path, query(recursive=recursive), headers=headers))
 
-    def make_directory(self, path: RemotePath, *, mode: int | None = None, parents: bool = False) -> bool:
+    def make_directory(
+        self, path: RemotePath, *, mode: int | None = None, parents: bool = False, is_copied: bool = False
+    ) -> bool:
         """Create a directory and return True if it is new. `parents` works like `mkdir -p`."""
-        text = query(op="mkdir", parents=parents, mode=format_mode(mode))
+        text = query(op="mkdir", parents=parents, mode=format_mode(mode), copied=is_copied)
         return self.transport.send(file_request("POST", path, text)).status == 201
 
     def rename(self, source: RemotePath, destination: RemotePath, *, replace: bool = True) -> FileInfo:
@@ -258,8 +260,10 @@ class Operations:
 
     # Attributes
 
-    def set_attributes(self, path: RemotePath, change: AttributeChange, *, follow: bool = True) -> FileInfo:
-        """Change a file's attributes atomically."""
+    def set_attributes(
+        self, path: RemotePath, change: AttributeChange, *, follow: bool = True, is_copied: bool = False
+    ) -> FileInfo:
+        """Change a file's attributes atomically. `is_copied`: they are those of its source, not the user's choice."""
         text = query(
             op="setattr",
             mode=format_mode(change.mode),
@@ -268,6 +272,7 @@ class Operations:
             atime=format_time(change.atime_ns),
             mtime=format_time(change.mtime_ns),
             follow=not follow and "false",
+            copied=is_copied,
         )
         return self._change(file_request("POST", path, text))
 

@@ -545,6 +545,44 @@ class TokenInfo(Result, frozen=True):
     user: str | None = None
 
 
+class UserInfo(Result, frozen=True):
+    """A user.
+
+    `role` is `member` or `admin`. `directories` are granted in addition to `home` and the team folders of `groups`.
+    `quota` and `used` are the bytes of the home directory, or None if it has no quota or is not a project. `login` is
+    `password`, `oidc`, or `none` until a password is set. `password_url` is the one-time link to set one, and is
+    returned only when it is made. `admin_token` is returned only if the cluster had none (`add_user`).
+    """
+
+    name: str
+    uid: int
+    gid: int
+    role: str
+    groups: list[str]
+    home: str
+    directories: list[str]
+    quota: int | None
+    used: int | None
+    disabled: bool
+    login: str
+    created_s: int
+    password_url: str | None = None
+    admin_token: str | None = None
+
+    def __repr__(self) -> str:  # keeps the secrets out of logs
+        return f"UserInfo({self.name!r}, uid={self.uid}, role={self.role!r}, groups={self.groups})"
+
+
+class GroupInfo(Result, frozen=True):
+    """A group with its team folders and the names of its members."""
+
+    name: str
+    gid: int
+    directories: list[str]
+    users: list[str]
+    disabled: bool
+
+
 class NewToken(TokenInfo, frozen=True, kw_only=True):
     """A newly created token. `token` is the secret that clients send, and cannot be retrieved again."""
 

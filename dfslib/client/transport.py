@@ -285,6 +285,10 @@ class Transport:
         """Return the token that requests carry, or "" if there is none."""
         return "" if self._token is None else self._token.text()
 
+    def use_token(self, token: str) -> None:
+        """Send this token from now on."""
+        self._given_token, self._token = token, ShownToken(token, self.urls)
+
     def close(self) -> None:
         """Close idle connections."""
         self._sender.close()

@@ -532,7 +532,7 @@ class VFS:
         async with self._path_calls.checked(caller, ino):
             if not self._retries.is_retry(caller, ino):  # the kernel retries once for both paths
                 await self._revalidation.check_path(caller, (parent, name))
-            return await self._naming.link(ino, parent, name)
+            return await self._naming.link(ino, parent, name, caller.uid)
 
     async def unlink(self, caller: Caller, parent: InodeId, name: bytes) -> None:
         self._require_removable(parent, name)

@@ -50,6 +50,16 @@ def unpack(value: bytes) -> Iterator[AclEntry]:
     return map(AclEntry._make, _ENTRY.iter_unpack(value[len(_HEADER) :]))
 
 
+def is_private(mode: int) -> bool:
+    """Return whether a mode lets only the owner read."""
+    return not mode & 0o044
+
+
+def team_mode(mode: int) -> int:
+    """Return `mode` with the owner's permissions added to the mask, as in a team folder (tree/teams.py)."""
+    return mode | mode >> 3 & 0o070
+
+
 def permission_xattr(attr: Attr, name: bytes) -> bytes:
     """Return the value of one of PERMISSION_XATTRS, or b"" if the inode lacks it."""
     if name == ACCESS_XATTR:

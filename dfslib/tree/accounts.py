@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import Exists, InvalidArgument, NotADirectory, ReadOnly
-from dfslib.model import ID_MAX, ROOT, SNAPSHOTS, Attr, UserRole
-from dfslib.tree import records, users
+from dfslib.model import ID_MAX, ROOT, SNAPSHOTS, Attr, FileType, InodeId, User, UserRole
+from dfslib.security import acl
+from dfslib.security.modes import SEARCH, may
+from dfslib.tree import records, teams, users
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
+from dfslib.tree.lookup import is_in_tree, is_within
 from dfslib.tree.tokens import require_tokens
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-from dfslib.tree.users import Directory, Identity, UserRecord
+from dfslib.tree.users import Directory, GroupRecord, Identity, UserRecord
 
 HOMES: Final = (b"home",)
 """The parent of home directories, unless another is given."""
 _PRIVATE: Final = 0o700
+_ENTRIES_PER_STEP: Final = 500
+"""Sharing this many takes a few milliseconds."""
 
 
 class NewUser(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,6 +108,7 @@ def make_home(txn: Txn, user: UserRecord, now_ns: int) -> Attr:
     if not user.home:
         raise InvalidArgument("the root cannot be a home directory")
     home, is_new = ensure_directory(txn, user.home, now_ns)
+    _open_ancestors(txn, home, user.posix, acl.USER, now_ns)
     if home.uid == user.uid:
         return home
     if not is_new and (home.uid or not records.is_empty(txn, home.ino)):
@@ -120,13 +125,83 @@ def make_granted(txn: Txn, user: UserRecord, path: Directory, now_ns: int) -> No
     """Create a directory that is granted to one user. An existing one keeps its owner and mode."""
     directory, is_new = ensure_directory(txn, path, now_ns)
     if is_new:
+        _open_ancestors(txn, directory, user.posix, acl.USER, now_ns)
         _give(txn, directory, user, now_ns)
 
 
 def _give(txn: Txn, directory: Attr, user: UserRecord, now_ns: int) -> Attr:
-    given = replace(directory, uid=user.uid, gid=user.gid, mode=_PRIVATE, acl=b"", default_acl=b"", ctime_ns=now_ns)
+    given = replace(directory, uid=user.uid, gid=user.gid, mode=_PRIVATE, ctime_ns=now_ns)
+    given = replace(given, acl=b"", default_acl=b"", is_team=False)
     records.put_attr(txn, given)
     return given
+
+
+def _open_ancestors(txn: Txn, directory: Attr, who: User, tag: int, now_ns: int) -> None:
+    """Let a user, or with the tag GROUP its group, pass through the directories above `directory`."""
+    while directory.ino != ROOT:
+        directory = records.get_directory(txn, directory.parent)
+        if not may(who, directory, SEARCH):
+            opened = teams.searchable(directory, tag, who.gid if tag == acl.GROUP else who.uid)
+            records.put_attr(txn, replace(opened, ctime_ns=now_ns))
+
+
+def create_group(txn: Txn, text: str, gid: int | None = None, *, reuses_id: bool = False) -> GroupRecord:
+    """Create a group without directories. `reuses_id` allows the gid of a removed one. Raises Exists."""
+    name = users.valid_name(text)
+    if users.find_group_by_name(txn, name) is not None:
+        raise Exists(f"the group {name} already exists")
+    if gid is None:
+        gid = users.next_automatic_id(txn)
+    elif (other := users.find_group(txn, valid_id("gid", gid))) is not None:
+        raise Exists(f"gid {gid} belongs to the group {other.name}")
+    elif (last := users.find_gid(txn, gid)) and not reuses_id:
+        raise Exists(
+            f"gid {gid} belonged to the removed group {last}: choose another, or pass --reuse-id to give the new group "
+            "all files with that gid"
+        )
+    users.put_group(txn, group := GroupRecord(gid, name))
+    return group
+
+
+class Unshared(NamedTuple):
+    """A directory in a team folder whose entries after the name `after` are not shared with the team yet."""
+
+    ino: InodeId
+    after: bytes = b""
+
+
+def make_team_folder(txn: Txn, gid: int, path: Directory, now_ns: int) -> Unshared:
+    """Create a group's team folder, or turn a directory into one. `share_contents` continues with what is in it."""
+    if not path:
+        raise InvalidArgument("the root cannot be a team folder: choose a directory below it")
+    directory, is_new = ensure_directory(txn, path, now_ns)
+    if is_new and not directory.is_team:
+        directory = replace(directory, mode=_PRIVATE, acl=b"", default_acl=b"")
+    records.put_attr(txn, replace(teams.granted(directory, gid), ctime_ns=now_ns))
+    _open_ancestors(txn, directory, User(ID_MAX + 1, gid), acl.GROUP, now_ns)
+    return Unshared(directory.ino)
+
+
+def share_contents(txn: Txn, gid: int, top: InodeId, stack: list[Unshared], now_ns: int) -> list[Unshared]:
+    """Share the next entries of the team folder `top` with a group, depth first, and return the stack that is left.
+
+    Private and immutable files, and everything in a private directory, stay as they are.
+    """
+    stack = [one for one in stack if is_in_tree(txn, one.ino) and is_within(txn, one.ino, top)]
+    for _ in range(_ENTRIES_PER_STEP):
+        if not stack:
+            break
+        here = stack.pop()
+        if (entry := next(records.scan_entries(txn, here.ino, here.after), None)) is None:
+            continue
+        stack.append(Unshared(here.ino, entry.name))
+        attr = entry.attr
+        if attr.type in (FileType.FILE, FileType.DIRECTORY) and not (acl.is_private(attr.mode) or attr.immutable):
+            if (shared := teams.granted(attr, gid)) != attr:
+                records.put_attr(txn, replace(shared, ctime_ns=now_ns))
+            if attr.is_dir:
+                stack.append(Unshared(attr.ino))
+    return stack
 
 
 def ensure_directory(txn: Txn, path: Directory, now_ns: int) -> tuple[Attr, bool]:
@@ -149,4 +224,4 @@ def ensure_directory(txn: Txn, path: Directory, now_ns: int) -> tuple[Attr, bool
 
 def shown(path: Directory) -> str:
     """Return a path as text."""
-    return os.fsdecode(b"/" + b"/".join(path))
+    return (b"/" + b"/".join(path)).decode("utf-8", "replace")

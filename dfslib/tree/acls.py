@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, NotSupported
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.security import acl
-from dfslib.security.acl import MASK, OTHER, OWNER, OWNING_GROUP, AclEntry
+from dfslib.security.acl import MASK, OTHER, OWNER, OWNING_GROUP, AclEntry, is_private, team_mode
 from dfslib.tree import records
 from dfslib.tree.transactions.engine import ReadTxn
 
@@ -31,6 +31,10 @@ def with_acl(attr: Attr, name: bytes, value: bytes, *, clear_setgid: bool = Fals
     if attr.type is FileType.SYMLINK:
         raise NotSupported("a symbolic link cannot have an ACL")
     entries = acl.parse(value)
+    if attr.is_team and not any(entry.tag == MASK for entry in entries):  # as cp -p and mv do, to set only a mode
+        if name == acl.DEFAULT_XATTR or not entries:
+            return attr
+        return replace(attr, mode=chmod_mode(attr, attr.mode & _SPECIAL_BITS | _split(entries)[0]))
     if name == acl.DEFAULT_XATTR:
         if entries and not attr.is_dir:
             raise AccessDenied("only a directory can have a default ACL")
@@ -42,10 +46,23 @@ def with_acl(attr: Attr, name: bytes, value: bytes, *, clear_setgid: bool = Fals
     return replace(attr, mode=special | permissions, acl=extended)
 
 
+def chmod_mode(attr: Attr, mode: int) -> int:
+    """Return the mode that chmod(2) on a mount gives an inode.
+
+    In a team folder it can make a file private, but not read-only for the team alone. Otherwise `cp -p`, `rsync -a`,
+    `tar x` and file managers would do that to everything that they bring.
+    """
+    if not attr.is_team:
+        return mode
+    return (mode if is_private(mode) else team_mode(mode)) | (stat.S_ISGID if attr.is_dir else 0)
+
+
 def inherit(directory: Attr, mode: int, umask: int) -> tuple[int, bytes]:
     """Return the mode and `Attr.acl` of a new inode. The directory's default ACL, if any, replaces the umask."""
     if not directory.default_acl:
         return mode & ~umask, b""
+    if directory.is_team and not is_private(mode):
+        mode = team_mode(mode)
     permissions, extended = _split(list(acl.unpack(directory.default_acl)))
     return mode & (_SPECIAL_BITS | permissions), extended
 

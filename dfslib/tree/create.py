@@ -9,6 +9,7 @@ import msgspec
 
 from dfslib.errors import Exists, InvalidArgument, NameTooLong, NotADirectory, NotFound
 from dfslib.model import PATH_MAX, ROOT, SNAPSHOTS, Attr, FileType, InodeId
+from dfslib.security.acl import team_mode
 from dfslib.tree import keys, projects, records, shared_names
 from dfslib.tree.acls import inherit
 from dfslib.tree.attrs import touch_directory
@@ -25,7 +26,8 @@ class NewInode(msgspec.Struct, frozen=True, kw_only=True):
     """The attributes of an inode to create.
 
     If `replication` is None, it is inherited from the directory. `ino` is a reserved number, or 0 to allocate one.
-    `umask` is removed from `mode`, unless the directory has a default ACL.
+    `umask` is removed from `mode`, unless the directory has a default ACL. If `is_copied`, the mode is that of an
+    upload's source, and does not make the inode private in a team folder.
     """
 
     type: FileType
@@ -37,6 +39,7 @@ class NewInode(msgspec.Struct, frozen=True, kw_only=True):
     target: bytes = b""
     replication: int | None = None
     ino: InodeId = InodeId(0)
+    is_copied: bool = False
 
 
 DEFAULT_FILE: Final = NewInode(type=FileType.FILE, mode=0o666, umask=0o022)
@@ -86,7 +89,8 @@ def _store_inode(txn: Txn, directory: Attr, new: NewInode, now_ns: int, *, nlink
         raise InvalidArgument("a symbolic link needs a non-empty target without NUL; other file types take no target")
     is_dir = new.type is FileType.DIRECTORY
     inherits = bool(directory.mode & _SETGID)
-    mode, acl = (new.mode, b"") if new.type is FileType.SYMLINK else inherit(directory, new.mode, new.umask)
+    mode = team_mode(new.mode) if new.is_copied and directory.is_team else new.mode
+    mode, acl = (mode, b"") if new.type is FileType.SYMLINK else inherit(directory, mode, new.umask)
     attr = Attr(
         ino=_reserved(txn, new.ino) if new.ino else records.next_inode(txn),
         type=new.type,
@@ -107,6 +111,7 @@ def _store_inode(txn: Txn, directory: Attr, new: NewInode, now_ns: int, *, nlink
         acl=acl,
         default_acl=directory.default_acl if is_dir else b"",
         project=projects.inherited(txn, directory) if nlink else projects.wanted(txn, directory),
+        is_team=directory.is_team and new.type is not FileType.SYMLINK,
     )
     records.put_attr(txn, attr)
     records.add_totals(txn, files=int(not is_dir), directories=int(is_dir))

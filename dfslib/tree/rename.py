@@ -6,14 +6,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.errors import Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
+from dfslib.errors import CrossesProjects, Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.tree import keys, projects, records, shared_names, volumes
+from dfslib.tree import keys, projects, records, shared_names, teams, volumes
 from dfslib.tree.attrs import touch_parent
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.immutable import require_mutable
 from dfslib.tree.keeping import Removal
 from dfslib.tree.lookup import is_in_tree, is_within
+from dfslib.tree.operations.operation import unrestricted, user_of
 from dfslib.tree.transactions.engine import Txn
 from dfslib.tree.unlink import rmdir, unlink
 from dfslib.tree.versions import Reason
@@ -45,6 +46,7 @@ def rename(
         records.get_directory(txn, target.parent)
         _require_attached_target(txn, source, target)
         projects.require_same_project(txn, source.parent, target.parent)
+        _require_same_team(txn, moved, source, target)
     replaced = _at(txn, target)
     if replaced is not None and noreplace:
         raise Exists
@@ -56,14 +58,14 @@ def rename(
         _remove_target(txn, target, moved, replaced, now_ns, Removal(Reason.REPLACED, uid))
     moved = _move(txn, moved, source, target, now_ns)
     records.delete_dentry(txn, *source, moved.ino)
-    moved = _after_move(txn, moved, source, target)
+    moved = _after_move(txn, moved, source, target, uid)
     if whiteout is not None:
         txn.end_step()  # a separate event
         create(txn, *source, NewInode(type=FileType.CHARACTER, mode=0, uid=whiteout[0], gid=whiteout[1]), now_ns)
     return moved
 
 
-def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
+def exchange(txn: Txn, one: Name, other: Name, now_ns: int, uid: int | None = None) -> None:
     """Swap two entries atomically (RENAME_EXCHANGE). Raises NotFound, InvalidArgument."""
     first, second = _at(txn, one), _at(txn, other)
     if first is None or second is None:
@@ -71,6 +73,8 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
     _require_attached_target(txn, one, other)
     _require_attached_target(txn, other, one)
     projects.require_same_project(txn, one.parent, other.parent)
+    _require_same_team(txn, first, one, other)
+    _require_same_team(txn, second, other, one)
     for attr, place in ((first, other), (second, one)):
         if attr.is_dir and is_within(txn, place.parent, attr.ino):
             raise InvalidArgument("a directory cannot be moved below itself")
@@ -78,14 +82,37 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int) -> None:
         records.delete_dentry(txn, *one, first.ino)
         records.delete_dentry(txn, *other, second.ino)
         first, second = _move(txn, first, one, other, now_ns), _move(txn, second, other, one, now_ns)
-        _after_move(txn, first, one, other)
-        _after_move(txn, second, other, one)
+        _after_move(txn, first, one, other, uid)
+        _after_move(txn, second, other, one, uid)
 
 
-def _after_move(txn: Txn, moved: Attr, source: Name, target: Name) -> Attr:
-    if moved.is_dir and source.parent != target.parent:
-        volumes.after_move(txn, moved.ino, target.parent)
+def _after_move(txn: Txn, moved: Attr, source: Name, target: Name, uid: int | None) -> Attr:
+    if source.parent != target.parent:
+        if moved.is_dir:
+            volumes.after_move(txn, moved.ino, target.parent)
+        else:
+            moved = _change_team(txn, moved, source, target, uid)
     return projects.after_move(txn, moved, target.parent)
+
+
+def _require_same_team(txn: Txn, moved: Attr, source: Name, target: Name) -> None:
+    """Raise CrossesProjects if a directory would enter a team folder, where all that it holds needs another ACL."""
+    if moved.is_dir and source.parent != target.parent:
+        directory = records.get_directory(txn, target.parent)
+        if directory.is_team and teams.is_entering(records.get_directory(txn, source.parent), directory):
+            raise CrossesProjects("cannot rename a directory into a team folder: copy and delete instead, as mv does")
+
+
+def _change_team(txn: Txn, file: Attr, source: Name, target: Name, uid: int | None) -> Attr:
+    """Update a file that has entered or left a team folder, and return its attributes."""
+    directory, changed = records.get_directory(txn, target.parent), file
+    if directory.is_team and teams.is_entering(records.get_directory(txn, source.parent), directory):
+        changed = teams.moved_in(file, directory, user_of(txn), uid)
+    elif file.is_team and not directory.is_team and file.nlink == 1:
+        changed = replace(file, is_team=False)
+    if changed is not file:
+        records.put_attr(unrestricted(txn), changed)
+    return changed
 
 
 def _require_attached_target(txn: Txn, source: Name, target: Name) -> None:

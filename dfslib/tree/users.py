@@ -74,11 +74,12 @@ class UserRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class GroupRecord(msgspec.Struct, frozen=True, array_like=True):
-    """A group, and the team folders that are granted to its members."""
+    """A group, and the team folders that are granted to its members. A disabled one grants nothing."""
 
     gid: int
     name: str
     directories: tuple[Directory, ...] = ()
+    is_disabled: bool = False
 
 
 class UidRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -89,7 +90,10 @@ class UidRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Access(NamedTuple):
-    """A user's current rights. `directories` are sorted, and none lies inside another. They do not limit an admin."""
+    """A user's current rights. `directories` are sorted, and none lies inside another. They do not limit an admin.
+
+    `user` lacks the groups that are disabled, so do not store it.
+    """
 
     user: UserRecord
     directories: tuple[Directory, ...]
@@ -165,6 +169,11 @@ def find_uid(txn: ReadTxn, uid: int) -> UidRecord | None:
     return None if data is None else _decode_uid(data)
 
 
+def find_user_by_uid(txn: ReadTxn, uid: int) -> UserRecord | None:
+    last = find_uid(txn, uid)
+    return None if last is None else find_user(txn, last.user)
+
+
 def scan_users(txn: ReadTxn) -> Iterator[UserRecord]:
     """Yield all users, oldest first."""
     return (_decode_user(data) for _, data in txn.scan(keys.USERS, prefix_end(keys.USERS)))
@@ -175,7 +184,10 @@ def find_access(txn: ReadTxn, user_id: int) -> Access | None:
     user = find_user(txn, user_id)
     if user is None or user.is_disabled:
         return None
-    of_groups = (directory for group in groups_of(txn, user) for directory in group.directories)
+    groups = [group for group in groups_of(txn, user) if not group.is_disabled]
+    if len(groups) < len(user.groups):
+        user = replace(user, groups=tuple(group.gid for group in groups))
+    of_groups = (directory for group in groups for directory in group.directories)
     return Access(user, _outermost((user.home, *user.directories, *of_groups)))
 
 

@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import balance, messages, routes, schedules, snapshots, trees, volumes
+from dfslib.wire import balance, messages, routes, schedules, snapshots, trees, users, volumes
 from dfslib.wire.buckets import BucketBody, BucketsBody
 from dfslib.wire.erasure import ErasureBody, ErasurePolicyBody
 from dfslib.wire.events import CONTENT_TYPE
@@ -81,6 +81,7 @@ PARAMETERS: Final = {
     "bucket": Parameter("text", "the name of an S3 bucket"),
     "cancel": Parameter("flag", "stop draining the datanode"),
     "containing": Parameter("flag", "list only the project that contains the path"),
+    "copied": Parameter("flag", "the attributes are those of an upload's source, which a team folder adapts"),
     "create": Parameter("flag", "fail if the attribute exists; for a volume, create a missing `subdir`"),
     "created": Parameter("seconds", "when the volume was created"),
     "data": Parameter("flag", "also remove the volume's directory"),
@@ -104,6 +105,7 @@ PARAMETERS: Final = {
         "text", "the URL of the datanode whose metadata archive is restored, or the first snapshot to compare"
     ),
     "gid": Parameter("number", "the group id"),
+    "group": Parameter("text", "the name of a group"),
     "groups": Parameter("text", "supplementary group ids, separated by commas"),
     "holes": Parameter("number", "the number of bytes that were not sent and read as zeros"),
     "hourly": Parameter("number", "the number of hourly snapshots to keep; 0 stops them"),
@@ -138,6 +140,7 @@ PARAMETERS: Final = {
     "xattrs": Parameter("flag", "include extended attributes"),
     "replication": Parameter("text", "replicas of each block: a number, `all`, or `default`"),
     "rights": Parameter("text", "`ro` to read, `rw` to read and write, `admin` for everything"),
+    "reuse_id": Parameter("flag", "allow the uids of removed users, whose files the new users then own"),
     "scheme": Parameter("text", "the numbers of data and parity shards, such as `4+2`; by default the widest possible"),
     "size": Parameter("number", "the size in bytes; for a volume, its quota, or `none` in op=set"),
     "sizes": Parameter("flag", "include the space that deleting each snapshot would free, or measure all volumes"),
@@ -186,7 +189,9 @@ ENDPOINTS: Final = (
         statuses=_MADE,
     ),
     Endpoint(Who.CLIENT, "DELETE", _FILE, "Remove a file or a directory", None, ("recursive",), statuses=(204,)),
-    Endpoint(Who.CLIENT, "POST", _FILE, "Create a directory", _ATTR, ("parents", "mode"), "mkdir", statuses=_MADE),
+    Endpoint(
+        Who.CLIENT, "POST", _FILE, "Create a directory", _ATTR, ("parents", "mode", "copied"), "mkdir", statuses=_MADE
+    ),
     Endpoint(Who.CLIENT, "POST", _FILE, "Rename or move an entry", _ATTR, ("to", "noreplace"), "rename"),
     Endpoint(Who.CLIENT, "POST", _FILE, "Copy without moving data", _ATTR, ("to", "parents"), "copy", statuses=_MADE),
     Endpoint(Who.CLIENT, "POST", _FILE, "Create a hard link", _ATTR, ("to",), "link", statuses=_MADE),
@@ -230,7 +235,7 @@ ENDPOINTS: Final = (
         _FILE,
         "Set attributes",
         _ATTR,
-        ("mode", "uid", "gid", "atime", "mtime", "follow"),
+        ("mode", "uid", "gid", "atime", "mtime", "follow", "copied"),
         "setattr",
     ),
     Endpoint(
@@ -587,6 +592,61 @@ ENDPOINTS: Final = (
         ("path", "rights", "ttl", "name", "uid", "gid", "groups", "user"),
         statuses=(201,),
     ),
+    Endpoint(Who.TOKEN_ADMIN, "GET", routes.USERS, "List the users, or one", users.UsersBody, ("name",)),
+    Endpoint(
+        Who.TOKEN_ADMIN,
+        "POST",
+        routes.USERS,
+        "Create a user with a home directory. The link to set a password is returned only once",
+        users.UsersBody,
+        body=users.NewUserRequest(name="ann", groups=["design"], quota=50 << 30),
+        statuses=(201,),
+    ),
+    Endpoint(
+        Who.TOKEN_ADMIN,
+        "PATCH",
+        routes.USERS,
+        "Change, disable or enable a user",
+        users.UsersBody,
+        ("name",),
+        body=users.UserChange(add_groups=["design"]),
+    ),
+    Endpoint(
+        Who.TOKEN_ADMIN, "DELETE", routes.USERS, "Remove a user; the files stay", None, ("name",), statuses=(204,)
+    ),
+    Endpoint(
+        Who.TOKEN_ADMIN,
+        "POST",
+        routes.USERS_IMPORT,
+        "Create all users in a CSV file, or none",
+        users.UsersBody,
+        ("reuse_id",),
+        body="a CSV file",
+        statuses=(201,),
+    ),
+    Endpoint(Who.TOKEN_ADMIN, "GET", routes.GROUPS, "List the groups, or one", users.GroupsBody, ("name",)),
+    Endpoint(
+        Who.TOKEN_ADMIN,
+        "POST",
+        routes.GROUPS,
+        "Create a group with its team folders",
+        users.GroupsBody,
+        body=users.NewGroupRequest(name="design", directories=["/teams/design"]),
+        statuses=(201,),
+    ),
+    Endpoint(
+        Who.TOKEN_ADMIN,
+        "PATCH",
+        routes.GROUPS,
+        "Change a group's members or team folders, or disable or enable it",
+        users.GroupsBody,
+        ("name",),
+        body=users.GroupChange(add_users=["ann"]),
+    ),
+    Endpoint(
+        Who.TOKEN_ADMIN, "DELETE", routes.GROUPS, "Remove a group; its files stay", None, ("name",), statuses=(204,)
+    ),
+    Endpoint(Who.CLIENT, "GET", routes.IDS, "Get a user's uid or a group's gid", users.IdBody, ("user", "group")),
     Endpoint(Who.CLIENT, "GET", routes.SHARES, "List your share links, or all of them for an admin", SharesBody),
     Endpoint(
         Who.CLIENT,

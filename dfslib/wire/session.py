@@ -286,12 +286,13 @@ class Link(msgspec.Struct, frozen=True, array_like=True, tag=6):
     ino: Inode
     parent: Inode
     name: bytes
+    caller_uid: int | None = None
 
 
 class Unlink(msgspec.Struct, frozen=True, array_like=True, tag=7):
     """Mount to namenode: remove an entry that is not a directory. Returns `Done`.
 
-    `caller_uid`, here and in other requests, is recorded with the version that the change makes.
+    `caller_uid`, here and in other requests, is recorded in the audit log and with the version that the change makes.
     """
 
     parent: Inode
@@ -400,6 +401,7 @@ class Commit(msgspec.Struct, frozen=True, array_like=True, tag=14):
     generation: int = 0
     repeats: RequestNames = []
     version: int = 0
+    caller_uid: int | None = None
 
 
 class Piece(msgspec.Struct, frozen=True, array_like=True):
@@ -435,6 +437,7 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag=15):
     generation: int = 0
     repeats: RequestNames = []
     version: int = 0
+    caller_uid: int | None = None
 
     @property
     def size(self) -> int:
@@ -473,6 +476,7 @@ class SetXattr(msgspec.Struct, frozen=True, array_like=True, tag=19):
     value: bytes
     create: bool = False
     replace: bool = False
+    caller_uid: int | None = None
 
 
 class ListXattrs(msgspec.Struct, frozen=True, array_like=True, tag=20):
@@ -486,6 +490,7 @@ class RemoveXattr(msgspec.Struct, frozen=True, array_like=True, tag=21):
 
     ino: Inode
     name: bytes
+    caller_uid: int | None = None
 
 
 class Punch(msgspec.Struct, frozen=True, array_like=True, tag=22):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from dfslib.client.owners import Owner, own_umask, own_user
 from dfslib.client.transfers import TransferOptions
 from dfslib.client.trees.local_side import LocalSide
-from dfslib.client.trees.sides import Side, Status, Xattrs, is_directory
+from dfslib.client.trees.sides import ListedInfo, Side, Status, Xattrs, is_directory
 from dfslib.model import CAPABILITY_XATTR
 from dfslib.security.acl import ACCESS_XATTR, ACL_XATTRS
 from dfslib.wire.trees import Metadata
@@ -63,6 +63,10 @@ class Keeping:
 
     def is_met(self, metadata: Metadata, present: Status) -> bool:
         """Whether the existing destination entry `present` already has all the attributes in `metadata`."""
+        if isinstance(present, ListedInfo) and present.is_team:  # the team folder decides about others' permissions
+            has_mode = metadata.mode is None or not (metadata.mode ^ present.mode) & stat.S_IRWXU
+            xattrs = {name: value for name, value in (metadata.xattrs or {}).items() if value or name not in ACL_XATTRS}
+            metadata = replace(metadata, mode=None if has_mode else metadata.mode, gid=None, xattrs=xattrs)
         return (
             not metadata.xattrs
             and metadata.mode in (None, stat.S_IMODE(present.st_mode))

@@ -19,7 +19,7 @@ from dfslib.client.content import RemoteContent
 from dfslib.client.operations import AttributeChange, Operations, file_request, name_before, query
 from dfslib.client.results import FileInfo, info_of_attr
 from dfslib.client.transport import Transport
-from dfslib.client.trees.sides import Side, Status, Xattrs, changed, is_portable
+from dfslib.client.trees.sides import ListedInfo, Side, Status, Xattrs, changed, is_portable
 from dfslib.model import CAPABILITY_XATTR, FIRST_EXPORT_INODE, SNAPSHOTS, TYPE_BITS, FileType
 from dfslib.security.acl import ACL_XATTRS
 from dfslib.wire import routes
@@ -32,12 +32,6 @@ _PAGE_GROWTH: Final = 8
 _PAGE_MAX: Final = 1000
 _QUERY_BYTES: Final = 3000
 """The encoded paths of one request. With the rest of the URL, they fit the 8 KiB that servers and proxies accept."""
-
-
-class _WithXattrs(FileInfo, frozen=True):
-    """A listed entry whose extended attributes came with the listing."""
-
-    xattrs: Xattrs = msgspec.field(default_factory=dict)
 
 
 def type_of(found: Status) -> FileType:
@@ -199,7 +193,7 @@ class RemoteSide:
         return digest.hexdigest()
 
     def xattrs(self, path: str, found: Status) -> Xattrs:
-        if isinstance(found, _WithXattrs):
+        if isinstance(found, ListedInfo) and found.xattrs is not None:
             return {name: value for name, value in found.xattrs.items() if is_portable(name)}
         if stat.S_ISLNK(found.st_mode):  # the request would follow it
             return {}
@@ -213,7 +207,7 @@ class RemoteSide:
         return mtime_ns == found.st_mtime_ns
 
     def make_directory(self, path: str, mode: int, *, parents: bool = False) -> None:
-        self.operations.make_directory(self.place(path), mode=mode, parents=parents)
+        self.operations.make_directory(self.place(path), mode=mode, parents=parents, is_copied=True)
 
     def make_node(self, path: str, like: Status, target: str) -> None:
         if stat.S_ISLNK(like.st_mode):
@@ -272,7 +266,7 @@ class RemoteSide:
 
     def _set(self, place: str, change: AttributeChange, is_link: bool) -> None:
         if change != AttributeChange():
-            self.operations.set_attributes(place, change, follow=not is_link)
+            self.operations.set_attributes(place, change, follow=not is_link, is_copied=True)
 
     def remove(self, path: str, found: Status) -> None:
         place = self.place(path)
@@ -296,7 +290,7 @@ def in_one_cluster(a: Side, b: Side) -> bool:
 
 def _status_of(entry: Listed) -> FileInfo:
     info = info_of_attr(entry.attr)
-    if entry.xattrs is None:
+    if entry.xattrs is None and not entry.attr.is_team:
         return info
     fields: Sequence[object] = msgspec.structs.astuple(info)
-    return _WithXattrs(*fields, entry.xattrs)  # type: ignore[arg-type,call-arg]
+    return ListedInfo(*fields, entry.xattrs, entry.attr.is_team)  # type: ignore[arg-type,call-arg]

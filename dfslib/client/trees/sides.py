@@ -21,6 +21,13 @@ Status = stat_result | FileInfo
 Xattrs = dict[bytes, bytes]
 
 
+class ListedInfo(FileInfo, frozen=True):
+    """An entry with what only a listing shows: its extended attributes, if requested, and `Attr.is_team`."""
+
+    xattrs: Xattrs | None = None
+    is_team: bool = False
+
+
 class Side(Protocol):
     """File operations on the source or destination tree of a copy. Methods raise OSError.
 

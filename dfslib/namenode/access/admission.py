@@ -21,7 +21,8 @@ from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
-from dfslib.runtime.audit import ANONYMOUS, log_request
+from dfslib.runtime.audit import ANONYMOUS, audit, log_request
+from dfslib.runtime.logs import event
 from dfslib.runtime.rates import rate_limit_key
 from dfslib.security.setup_codes import read_setup_code
 from dfslib.security.tokens import is_token, read_token
@@ -222,6 +223,11 @@ def name_of(request: web.Request) -> str:
     if who.link:
         return f"link:{who.link}"
     return "key" if who.is_trusted else shown.id if shown is not None else ANONYMOUS
+
+
+def log_action(request: web.Request, action: str, **fields: object) -> None:
+    """Write an audit log line for what an administrative request has done, if its URL does not show that."""
+    audit.info(event("administration", action=action, **fields, who=name_of(request), address=request.remote))
 
 
 def principal_of(request: web.Request) -> Principal:

@@ -20,7 +20,7 @@ from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.volumes.changes import ImportVolume, VolumeOperation
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
-from dfslib.tree import records
+from dfslib.tree import records, users
 from dfslib.tree.operations import attributes, contents, names
 from dfslib.tree.operations.mount_requests import Follow
 from dfslib.tree.operations.operation import Done, Operation
@@ -44,21 +44,22 @@ class ChangeAudit:
         audit.setLevel(logging.INFO)  # DFS_LOG_LEVEL must not turn off an audit that was requested
 
     def recording(self, txn: ReadTxn, operation: Operation, context: Context, lines: list[Event]) -> Operation:
-        return self._wrapped(txn, operation, _actor(txn, context), lines)
+        recorded = _Recorded(operation, txn, _actor(txn, context), context.who.user is None, lines)
+        return self._wrapped(operation, recorded)
 
     def write(self, lines: Sequence[Event], *, is_confirmed: bool) -> None:
         for line in lines:
             audit.info(line if is_confirmed else event(line.what, **line.values, outcome="unconfirmed"))
 
-    def _wrapped(self, txn: ReadTxn, operation: Operation, actor: _Fields, lines: list[Event]) -> Operation:
+    def _wrapped(self, operation: Operation, like: _Recorded) -> Operation:
         if isinstance(operation, _NOT_LOGGED) or (
             isinstance(operation, changes.PathOperation) and not operation.action
         ):
             return operation
         if isinstance(operation, Follow):  # a path is valid only at the time of its operation in the batch
-            steps = [replace(one, operation=self._wrapped(txn, one.operation, actor, lines)) for one in operation.steps]
+            steps = [replace(one, operation=self._wrapped(one.operation, like)) for one in operation.steps]
             return replace(operation, steps=steps)
-        return _Recorded(operation, txn, actor, lines)
+        return replace(like, operation=operation)
 
 
 class _Recorded(Operation, frozen=True):
@@ -70,6 +71,7 @@ class _Recorded(Operation, frozen=True):
     operation: Operation
     unrestricted: ReadTxn
     actor: _Fields
+    is_root: bool
     lines: list[Event]
 
     def run(self, txn: Txn, now_ns: int) -> Done:
@@ -84,8 +86,15 @@ class _Recorded(Operation, frozen=True):
         done = operation.run(txn, now_ns)
         if isinstance(operation, names.Create | names.MakeDirectories | ImportVolume) and not done.created:
             return done
-        self.lines.append(event("change", **fields, **self.actor))
+        self.lines.append(event("change", **fields, **self.actor, **self._caller()))
         return done
+
+    def _caller(self) -> _Fields:
+        """Return the uid of the process on a mount, and the user who has that uid if the mount acts as root."""
+        if "mount" not in self.actor or (uid := _caller_uid(self.operation)) is None:
+            return {}
+        user = users.find_user_by_uid(self.unrestricted, uid) if self.is_root else None
+        return {"caller_uid": uid} if user is None else {"caller_uid": uid, "caller": user.name}
 
     def _describe(self) -> _Fields:
         operation, path = self.operation, self._path
@@ -187,6 +196,17 @@ class _Recorded(Operation, frozen=True):
         if isinstance(where, Named):
             return _path_of(self.unrestricted, where.parent, where.name)
         return _path_of(self.unrestricted, where.number(self.unrestricted))  # type: ignore[union-attr]
+
+
+def _caller_uid(operation: Operation) -> int | None:
+    match operation:
+        case names.Create(Named(), new) | names.CreateUnnamed(_, new):
+            return new.uid
+        case names.Remove(how=how):
+            return how.uid
+        case names.Rename(uid=uid):
+            return uid
+    return getattr(operation, "caller_uid", None)
 
 
 def _path_of(txn: ReadTxn, ino: InodeId, *below: bytes) -> str:

@@ -267,7 +267,7 @@ class WriteView(ReadView):
         keeps_times = (new.ctime_ns, new.mtime_ns) == (old.ctime_ns, old.mtime_ns)
         follows = ino in self._written or ino in self._renamed or new.nlink != old.nlink or keeps_times
         if not (follows or owns or drops_capability):  # an explicit request, even if it changes only the ctime
-            if new.mtime_ns != new.ctime_ns:
+            if new.mtime_ns != new.ctime_ns and not old.is_team:  # a colleague's upload sets them
                 raise NotPermitted("only the owner can set a file's times")
             if not self._may_write(old):
                 raise AccessDenied

@@ -47,7 +47,7 @@ class Moves:
             return await self._apply(move, context)
         except TooLarge as large:
             name = b".dfs-move-" + self._chance.randbytes(16).hex().encode()
-            staged = Staged(large.source, Named(large.target_parent, name))
+            staged = Staged(large.source, Named(large.target_parent, name), large.entering)
         self._staging.add(staged.place)
         try:
             with self._service.observed_by(staged.watch), ExitStack() as guard:

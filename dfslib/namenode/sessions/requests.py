@@ -382,11 +382,14 @@ class Requests:
 
     async def _set_xattr(self, session: Session, seq: int, request: wire.SetXattr) -> wire.Done:
         inode = ByNumber(request.ino)
-        operation = attributes.SetXattr(inode, request.name, request.value, request.create, request.replace)
+        operation = attributes.SetXattr(
+            inode, request.name, request.value, request.create, request.replace, request.caller_uid
+        )
         return await self._done(session, seq, operation)
 
     async def _remove_xattr(self, session: Session, seq: int, request: wire.RemoveXattr) -> wire.Done:
-        return await self._done(session, seq, attributes.RemoveXattr(ByNumber(request.ino), request.name))
+        operation = attributes.RemoveXattr(ByNumber(request.ino), request.name, request.caller_uid)
+        return await self._done(session, seq, operation)
 
     async def _note_access(self, session: Session, seq: int, request: wire.NoteAccess) -> wire.Done:
         times = [one for one in request.times[:_ACCESSES_MAX] if self._reading.may_open(session, one[0])]

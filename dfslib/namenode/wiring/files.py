@@ -26,6 +26,7 @@ from dfslib.namenode.api.http.shares.drop_boxes import DropBoxes
 from dfslib.namenode.api.http.shares.managing import ShareRoutes
 from dfslib.namenode.api.http.shares.serving import LinkRoutes
 from dfslib.namenode.api.http.traffic import Traffic
+from dfslib.namenode.api.http.users import UserRoutes
 from dfslib.namenode.api.http.volumes import VolumeRoutes
 from dfslib.namenode.api.s3.callers import Callers
 from dfslib.namenode.api.webdav.calls import WebDavCalls
@@ -197,6 +198,7 @@ class Files:
             *LinkRoutes(engine, paths, clients, downloads, drop_boxes).routes(),
             *BucketRoutes(store.engine, service, paths).routes(),
             *ProjectRoutes(engine, service, paths, self.sessions, marker, room, meter).routes(),
+            *UserRoutes(engine, service, self.sessions, chance).routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),

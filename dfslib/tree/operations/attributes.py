@@ -2,16 +2,28 @@
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from dfslib.model import InodeId
-from dfslib.tree import keeping, records
+from dfslib.tree import keeping, records, teams
+from dfslib.tree.acls import chmod_mode
 from dfslib.tree.attrs import AttrChange, kill_privileges, note_access, set_attrs
 from dfslib.tree.create import DEFAULT_FILE, create
-from dfslib.tree.operations.operation import Done, Operation
+from dfslib.tree.operations.operation import Done, Operation, user_of
 from dfslib.tree.operations.places import Inode, Place
 from dfslib.tree.transactions.engine import Txn
 from dfslib.tree.xattr import remove_xattr, set_acl, set_xattr
+
+
+class Origin(enum.Enum):
+    """Where new attributes come from. In a team folder, only a user's own choice applies exactly (teams.py)."""
+
+    USER = enum.auto()
+    MOUNT = enum.auto()
+    UPLOAD = enum.auto()
 
 
 class SetAttributes(Operation, frozen=True):
@@ -26,6 +38,7 @@ class SetAttributes(Operation, frozen=True):
     grow: bool = False
     kill_privileges: bool = False
     caller_uid: int | None = None
+    origin: Origin = Origin.USER
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         attr = self.inode.attr(txn)
@@ -35,8 +48,12 @@ class SetAttributes(Operation, frozen=True):
         if self.kill_privileges:
             kill_privileges(txn, ino)
             attr = records.get_attr(txn, ino)
-        if self.change != AttrChange():
-            attr = set_attrs(txn, ino, self.change, now_ns)
+        if (change := self.change) != AttrChange():
+            if self.origin is Origin.UPLOAD:
+                change = teams.of_upload(attr, change, user_of(txn))
+            elif attr.is_team and self.origin is Origin.MOUNT and change.mode is not None:
+                change = replace(change, mode=chmod_mode(attr, change.mode))
+            attr = set_attrs(txn, ino, change, now_ns)
         return Done(attr)
 
 
@@ -71,6 +88,7 @@ class SetXattr(Operation, frozen=True):
     value: bytes
     create: bool = False
     replace: bool = False
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         ino = self.inode.number(txn)
@@ -84,6 +102,7 @@ class SetAcl(Operation, frozen=True):
     name: bytes
     value: bytes
     clear_setgid: bool
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         return Done(set_acl(txn, self.inode.number(txn), self.name, self.value, now_ns, clear_setgid=self.clear_setgid))
@@ -94,6 +113,7 @@ class RemoveXattr(Operation, frozen=True):
 
     inode: Inode
     name: bytes
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         return Done(remove_xattr(txn, self.inode.number(txn), self.name, now_ns))

@@ -51,6 +51,7 @@ class Write(Operation, frozen=True):
     version: int = 0
     kill_privileges: bool = False
     mtime_ns: int | None = None
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         ino = self.inode.number(txn)

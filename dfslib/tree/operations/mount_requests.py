@@ -18,7 +18,7 @@ from dfslib.tree.create import NewInode
 from dfslib.tree.extents import add_block
 from dfslib.tree.keeping import Removal
 from dfslib.tree.lookup import is_in_tree
-from dfslib.tree.operations.attributes import SetAcl, SetAttributes
+from dfslib.tree.operations.attributes import Origin, SetAcl, SetAttributes
 from dfslib.tree.operations.contents import Deferred, Write
 from dfslib.tree.operations.names import Create, CreateUnnamed, Link, RemovalKind, Remove, Rename
 from dfslib.tree.operations.operation import Done, Operation
@@ -224,7 +224,7 @@ def write_of(
 ) -> Write:
     return Write(
         ByNumber(request.ino), extents, blocks, deferred, append=request.append, size=size, version=request.version,
-        kill_privileges=request.kill_privileges, mtime_ns=request.mtime_ns,
+        kill_privileges=request.kill_privileges, mtime_ns=request.mtime_ns, caller_uid=request.caller_uid,
     )  # fmt: skip
 
 
@@ -252,7 +252,7 @@ def _create_unnamed(request: wire.CreateUnnamed, _: InodeId) -> Operation:
 
 
 def _link(request: wire.Link, _: InodeId) -> Operation:
-    return Link(ByNumber(request.ino), _new_name(request.parent, request.name))
+    return Link(ByNumber(request.ino), _new_name(request.parent, request.name), request.caller_uid)
 
 
 def _unlink(request: wire.Unlink, _: InodeId) -> Operation:
@@ -273,17 +273,17 @@ def _rename(request: wire.Rename, _: InodeId) -> Operation:
 
 def _set_attributes(request: wire.SetAttr, _: InodeId) -> Operation:
     if (acl := request.acl) is not None:
-        if request != wire.SetAttr(request.ino, acl=acl):
+        if request != wire.SetAttr(request.ino, acl=acl, caller_uid=request.caller_uid):
             raise InvalidArgument("a request that sets an ACL cannot change other attributes")
-        return SetAcl(
-            ByNumber(request.ino), DEFAULT_XATTR if acl.default else ACCESS_XATTR, acl.value, acl.clear_setgid
-        )
+        name = DEFAULT_XATTR if acl.default else ACCESS_XATTR
+        return SetAcl(ByNumber(request.ino), name, acl.value, acl.clear_setgid, request.caller_uid)
     change = AttrChange(
         mode=request.mode, uid=request.uid, gid=request.gid, atime_ns=request.atime_ns, mtime_ns=request.mtime_ns
     )
     return SetAttributes(
-        ByNumber(request.ino), change, request.size, request.grow, request.kill_privileges, request.caller_uid
-    )
+        ByNumber(request.ino), change, request.size, request.grow, request.kill_privileges, request.caller_uid,
+        Origin.MOUNT,
+    )  # fmt: skip
 
 
 def _new_name(parent: InodeId, name: bytes) -> Named:

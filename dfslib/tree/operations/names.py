@@ -110,7 +110,7 @@ class Rename(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         names = Name(self.source.parent, self.source.name), Name(self.target.parent, self.target.name)
         if self.exchange:
-            exchange(txn, *names, now_ns)
+            exchange(txn, *names, now_ns, self.uid)
             return Done(None)
         return Done(rename(txn, *names, now_ns, noreplace=self.noreplace, whiteout=self.whiteout, uid=self.uid))
 
@@ -120,6 +120,7 @@ class Link(Operation, frozen=True):
 
     inode: Inode
     place: Place
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         ino = self.inode.number(txn)

@@ -49,6 +49,8 @@ class Batch:
         self.born_s = born_s
         self.mtime_ns = 0
         self.kill_privileges = False
+        self.caller_uid: int | None = None
+        """The uid of the last process that wrote, for the audit log."""
         self.sync = False
         """A caller waits for the batch to be durable."""
         self.first_part_s: float | None = None

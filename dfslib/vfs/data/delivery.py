@@ -203,6 +203,7 @@ class Delivery:
                 generation,
                 list(batch.attempts.lost),
                 version,
+                batch.caller_uid,
             )
         return wire.Commit(
             self._ino,
@@ -213,6 +214,7 @@ class Delivery:
             batch.kill_privileges,
             generation=generation,
             repeats=list(batch.attempts.lost),
+            caller_uid=batch.caller_uid,
             version=version,
         )
 

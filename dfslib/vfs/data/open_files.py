@@ -400,6 +400,7 @@ class OpenFiles:
             self._clock.wall_ns(),
             append=append,
             kill_privileges=kill_privileges,
+            uid=None if by_kernel else caller.uid,
         )
         if kill_privileges and handle.file.attr.unprivileged_mode != handle.file.attr.mode:
             self._kernel.drop_attributes(handle.file.ino)  # the kernel updates the size by itself, but not the mode

@@ -108,7 +108,8 @@ def _committing(
     for (at, write), origin in zip(stored.items(), origins, strict=True):
         extents = wire.placed(write.pieces, ref.block, origin.block_offset)
         commit = wire.Commit(
-            write.ino, extents, [ref], write.append, write.mtime_ns, write.kill_privileges, version=write.version
-        )
+            write.ino, extents, [ref], write.append, write.mtime_ns, write.kill_privileges, version=write.version,
+            caller_uid=write.caller_uid,
+        )  # fmt: skip
         result[at] = replace(steps[at], operation=commit)
     return result

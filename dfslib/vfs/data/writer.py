@@ -222,13 +222,14 @@ class Writer:
     # ------------------------------------------------------------------------------------------------ writing
 
     async def write(
-        self, handle: OpenFile | None, offset: int, data: Buffer, now_ns: int, *, append: bool, kill_privileges: bool
-    ) -> None:
+        self, handle: OpenFile | None, offset: int, data: Buffer, now_ns: int, *, append: bool, kill_privileges: bool,
+        uid: int | None = None,
+    ) -> None:  # fmt: skip
         """Buffer a write. With `append`, it goes to wherever the end is at its commit.
 
         Raises FileTooLarge, or Unavailable if the buffer stays full; a write of up to 8 MiB then has no effect. A loss
         during the wait for buffer space is raised too, and counts as reported to the handle, since these bytes would
-        follow the lost ones. `handle` is None for the kernel's write-back.
+        follow the lost ones. `handle` and the caller's `uid` are None for the kernel's write-back.
         """
         view = memoryview(data)
         losses = self.file.losses
@@ -245,9 +246,11 @@ class Writer:
             except DfsError:
                 self._context.budget.give(len(part))
                 raise
-            self._buffer(offset + start, part, now_ns, append=append, kill_privileges=kill_privileges)
+            self._buffer(offset + start, part, now_ns, uid, append=append, kill_privileges=kill_privileges)
 
-    def _buffer(self, offset: int, data: Buffer, now_ns: int, *, append: bool, kill_privileges: bool) -> None:
+    def _buffer(
+        self, offset: int, data: Buffer, now_ns: int, uid: int | None, *, append: bool, kill_privileges: bool
+    ) -> None:
         if self._current is not None and self._current.append != append:
             self.seal()
         batch = self._current
@@ -264,6 +267,8 @@ class Writer:
             self._context.budget.give(overwritten)
         batch.mtime_ns, self._written_s = now_ns, self._context.clock.monotonic_s()
         batch.kill_privileges |= kill_privileges
+        if uid is not None:
+            batch.caller_uid = uid
         ends_page = offset % mmap.PAGESIZE != 0 and (offset + len(data)) % mmap.PAGESIZE == 0
         is_first_part = append and ends_page and batch.first_part_s is None  # not twice in a row, so the batch is sent
         batch.first_part_s = self._written_s if is_first_part else None

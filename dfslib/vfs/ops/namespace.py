@@ -84,12 +84,12 @@ class NamespaceOps:
             self._leases.changed_here(directory)
         return self._leases.epoch
 
-    async def link(self, ino: InodeId, parent: InodeId, name: bytes) -> Attr:
+    async def link(self, ino: InodeId, parent: InodeId, name: bytes, uid: int) -> Attr:
         check_name(name)
         await self._files.before_changing(ino, None)
         self._files.states.names_changed_here()
         epoch = self.making(parent, name)
-        operation = wire.Link(ino, parent, name)
+        operation = wire.Link(ino, parent, name, uid)
         with self._leases.changing_names:
             try:
                 answer = await self._lookups.call(ino, operation)

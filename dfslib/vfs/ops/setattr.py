@@ -73,7 +73,7 @@ class AttributeSetter:
         self._leases.changes += 1
         operation = wire.SetAttr(
             ino, update.mode, update.uid, update.gid, update.size, atime_ns, mtime_ns, update.kill_privileges,
-            acl=update.acl, caller_uid=caller.uid if update.size == 0 else None,
+            acl=update.acl, caller_uid=caller.uid,
         )  # fmt: skip
 
         def under(generation: int) -> wire.SetAttr:

@@ -69,7 +69,7 @@ class Xattrs:
             if self._files.may_be_mapped(ino):
                 await self._kernel.write_back(ino)
             await self._files.before_changing(ino, None)
-        operation = wire.SetXattr(ino, name, value, bool(flags & _CREATE), bool(flags & _REPLACE))
+        operation = wire.SetXattr(ino, name, value, bool(flags & _CREATE), bool(flags & _REPLACE), caller.uid)
         await self._lookups.attribute(caller, ino, operation)
 
     async def list(self, caller: Caller, ino: InodeId) -> list[bytes]:
@@ -83,7 +83,7 @@ class Xattrs:
 
     async def remove(self, caller: Caller, ino: InodeId, name: bytes) -> None:
         _check_change(caller, name)
-        await self._lookups.attribute(caller, ino, wire.RemoveXattr(ino, name))
+        await self._lookups.attribute(caller, ino, wire.RemoveXattr(ino, name, caller.uid))
 
     async def set_immutable(self, caller: Caller, ino: InodeId, *, immutable: bool) -> None:
         """Set or clear the immutable flag, which the namenode exposes as an attribute."""

@@ -11,7 +11,7 @@ from dfslib.model import Attr, FileType
 from dfslib.namenode.api.webdav.queries import read_properties
 from dfslib.namenode.operations.by_path.changes import Copy, Overwrite, PathOperation, vacate
 from dfslib.namenode.operations.by_path.locks import Locks
-from dfslib.namenode.operations.by_path.replacing import copy_file
+from dfslib.namenode.operations.by_path.replacing import copied_mode, copy_file
 from dfslib.security.modes import READ, WRITE, require
 from dfslib.tree import keys, records
 from dfslib.tree.attrs import AttrChange, set_attrs
@@ -81,10 +81,10 @@ def _create_like(txn: Txn, target: Location, source: Attr, now_ns: int) -> Attr:
     """Create a directory or link that is no more open than `source`. Its owner must be able to add the members."""
     if source.type not in (FileType.DIRECTORY, FileType.SYMLINK):
         raise NotPermitted("a device, pipe or socket cannot be copied")
-    mode = source.mode | 0o700
+    mode = copied_mode(txn, source, target.parent) | 0o700
     new = NewInode(type=source.type, mode=mode, uid=source.uid, gid=source.gid, target=source.target)
     made = create(txn, target.parent, target.name, new, now_ns)
-    if source.acl or source.default_acl:
+    if (source.acl or source.default_acl) and not made.is_team:
         made = replace(made, mode=mode, acl=source.acl, default_acl=source.default_acl)
         records.put_attr(txn, made)
     return made

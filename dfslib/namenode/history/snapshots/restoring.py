@@ -25,6 +25,7 @@ from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.history.snapshots.view import is_evicted
 from dfslib.security.modes import LIST, READ, may, require
 from dfslib.tree import buckets, content, keys, projects, records
+from dfslib.tree.acls import chmod_mode
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.descriptions import carry_description
@@ -424,6 +425,10 @@ class Restore:
     def _copy_metadata(self, source: Attr, ino: InodeId) -> None:
         """Give an inode the attributes of `source`. A user cannot give files away, or set privileged attributes."""
         txn, now_ns, user = self._txn, self._now_ns, self._user
+        if (live := records.get_attr(txn, ino)).is_team and not source.is_team:
+            source = replace(source, mode=chmod_mode(live, source.mode))
+        elif source.is_team and source.is_dir and not live.is_team:  # a team folder itself comes back
+            records.put_attr(txn, replace(live, is_team=True))
         change = AttrChange(
             mode=source.mode, uid=source.uid, gid=source.gid, atime_ns=source.atime_ns, mtime_ns=source.mtime_ns
         )

@@ -31,7 +31,7 @@ from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_pref
 from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
 from dfslib.namenode.operations.scope import WHOLE, Scope
 from dfslib.security.modes import SEARCH, WRITE, require
-from dfslib.tree import records
+from dfslib.tree import records, teams
 from dfslib.tree.acls import limited_mode
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import make_directories
@@ -150,7 +150,8 @@ class Put(Store, frozen=True, kw_only=True):
             attr = apply_acl(txn, bucket, location._replace(attr=attr), acl, now_ns, is_written=True)
         if self.change != _NO_CHANGE:
             mode = limited_mode(txn, location.parent, self.change.mode, self.umask)
-            attr = set_attrs(txn, attr.ino, replace(self.change, mode=mode), now_ns)
+            change = teams.of_upload(attr, replace(self.change, mode=mode), user_of(txn))
+            attr = set_attrs(txn, attr.ino, change, now_ns)
         if self.description is not None:
             parts = self.content.parts if isinstance(self.content, Joined) else None
             put_description(unrestricted(txn), attr, self.description, parts)

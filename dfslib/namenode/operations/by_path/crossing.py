@@ -1,4 +1,5 @@
 """Moves an entry across the border of a project, where a rename is impossible: each inode carries its project's id.
+A directory enters a team folder in the same way, because each inode in it needs the team's ACL.
 
 The entry is copied to new inodes with the same attributes and blocks, and then removed. A file or a small tree takes
 one transaction. A larger one is copied step by step to a hidden name beside the target, while a `Watch` notes any
@@ -17,14 +18,14 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.errors import CrossesProjects, NotFound
-from dfslib.model import Attr, FileType, InodeId
+from dfslib.model import Attr, FileType, InodeId, User
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.operations.by_path.contents import EXTENTS_MAX
 from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.namenode.operations.by_path.replacing import copy_xattrs
 from dfslib.namenode.operations.projects import require_not_leased
 from dfslib.security.modes import SEARCH, WRITE, require
-from dfslib.tree import content, keys, records
+from dfslib.tree import content, keys, records, teams
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.descriptions import move_description
 from dfslib.tree.keeping import DISCARD, Removal
@@ -68,13 +69,21 @@ class MayBeWritten(Exception):
         self.files = files
 
 
+class Entering(NamedTuple):
+    """The team folder that an entry is moved into, and the user who moves it."""
+
+    directory: Attr
+    user: User | None
+
+
 class TooLarge(Exception):
     """The move has changed nothing. Run `Stage` until it is done, and then the move with the result."""
 
-    def __init__(self, source: InodeId, target_parent: InodeId) -> None:
+    def __init__(self, source: InodeId, target_parent: InodeId, entering: Entering | None) -> None:
         super().__init__("the entry is too large to be moved in one transaction")
         self.source = source
         self.target_parent = target_parent
+        self.entering = entering
 
 
 class Watch:
@@ -119,8 +128,9 @@ class _Level(NamedTuple):
 class Staged:
     """The copy of the inode `source` that `Stage` builds at `place`. Call `advance` after each of its transactions."""
 
-    def __init__(self, source: InodeId, place: Named) -> None:
+    def __init__(self, source: InodeId, place: Named, entering: Entering | None = None) -> None:
         self.source: Final = source
+        self.entering: Final = entering
         self.place: Final = place
         self.watch: Final = Watch()
         self.top: InodeId | None = None
@@ -170,7 +180,7 @@ class Stage(Operation, frozen=True):
         staged.watch.require_unchanged()
         if len(staged.watch.inodes) > 2 * _INODES_MAX:
             raise _refusal(f"it has more than {_INODES_MAX} entries")
-        staged.step = copier = _Copier(txn, list(staged.levels), staged.copies, staged.watch, now_ns)
+        staged.step = copier = _Copier(txn, list(staged.levels), staged.copies, staged.watch, staged.entering, now_ns)
         if staged.top is None:
             txn.put(keys.STAGED_MOVES + staged.place.name, records.encode(staged.place.parent))
             copier.top = copier.begin(records.get_attr(txn, staged.source), staged.place.parent, staged.place.name)
@@ -213,10 +223,13 @@ def move_across(
     """
     moved, whole, is_complete = source.attr, unrestricted(txn), True
     assert moved is not None
-    require(user_of(txn), records.get_directory(txn, target.parent), WRITE | SEARCH)
+    directory = records.get_directory(txn, target.parent)
+    require(user_of(txn), directory, WRITE | SEARCH)
+    is_entering = teams.is_entering(records.get_directory(txn, source.parent), directory)
+    entering = Entering(directory, user_of(txn)) if is_entering else None
     written = [] if mounts is None else _written_files(whole, moved, mounts)
     if staged is None:
-        copier = _Copier(whole, [], {}, Watch(), now_ns)
+        copier = _Copier(whole, [], {}, Watch(), entering, now_ns)
         top = copier.begin(moved, target.parent, target.name)
         is_complete = copier.run()
     else:
@@ -231,7 +244,7 @@ def move_across(
     if written:
         raise MayBeWritten(written)
     if not is_complete:  # only now, so that nothing is copied for a move that is refused anyway
-        raise TooLarge(moved.ino, target.parent)
+        raise TooLarge(moved.ino, target.parent, entering)
     if staged is None and moved.is_dir:
         txn.end_step()  # watchers get one event for the whole tree
         reap_tree(whole, moved.ino, now_ns)
@@ -250,8 +263,10 @@ class _Copier:
     """One transaction of a copy, depth first. Until an inode is complete, only root may use it."""
 
     def __init__(
-        self, txn: Txn, levels: list[_Level], earlier: Mapping[InodeId, InodeId], watch: Watch, now_ns: int
-    ) -> None:
+        self, txn: Txn, levels: list[_Level], earlier: Mapping[InodeId, InodeId], watch: Watch,
+        entering: Entering | None, now_ns: int,
+    ) -> None:  # fmt: skip
+        self._entering = entering
         self._txn = txn
         self._earlier = earlier
         self._watch = watch
@@ -314,7 +329,8 @@ class _Copier:
     def _finish(self, source: Attr, target: InodeId) -> None:
         made = records.get_attr(self._txn, target)
         placed = {name: getattr(made, name) for name in ("ino", "parent", "nlink", "allocated", "project")}
-        made = replace(source, ctime_ns=self._now_ns, immutable=False, **placed)
+        wanted = source if self._entering is None else teams.moved_in(source, *self._entering)
+        made = replace(wanted, ctime_ns=self._now_ns, immutable=False, **placed)
         records.put_attr(self._txn, made)
         copy_xattrs(self._txn, source.ino, target)
         if source.type is FileType.FILE:
@@ -323,5 +339,6 @@ class _Copier:
 
 def _refusal(reason: str) -> CrossesProjects:
     return CrossesProjects(
-        f"cannot move this across the border of a project, because {reason}: nothing was moved; copy and then delete it"
+        f"cannot move this across the border of a project or team folder, because {reason}: nothing was moved; copy "
+        "and then delete it"
     )

@@ -16,6 +16,7 @@ from dfslib.errors import InvalidArgument
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.operations.by_path.contents import WHOLE, Assembled, Content, share
 from dfslib.namenode.operations.by_path.references import move_references
+from dfslib.security.acl import team_mode
 from dfslib.security.modes import READ, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import DEFAULT_FILE, NewInode, create
@@ -66,7 +67,7 @@ def copy_file(txn: Txn, source: Attr, target: Location, now_ns: int, assembled: 
     """Create or replace a file that shares the blocks of `source`. Raises TooLong, and as `write_file`.
 
     A new file gets the mode, ACL, owner and replication of the source. If the source has no ACL, the directory's
-    default ACL applies.
+    default ACL applies. In a team folder, the team's ACL always does.
     """
     require(user_of(txn), source, READ)
     if source.type is not FileType.FILE:
@@ -74,13 +75,21 @@ def copy_file(txn: Txn, source: Attr, target: Location, now_ns: int, assembled: 
     if target.attr is not None and target.attr.ino == source.ino:
         raise InvalidArgument("the source and the target are the same file")
     like = NewInode(
-        type=FileType.FILE, mode=source.mode, uid=source.uid, gid=source.gid, replication=source.replication
-    )
+        type=FileType.FILE, mode=copied_mode(txn, source, target.parent), uid=source.uid, gid=source.gid,
+        replication=source.replication,
+    )  # fmt: skip
     made = write_file(txn, target, share(txn, source, [range(source.size)], assembled), now_ns, like)
-    if target.attr is None and source.acl:  # without it, the owning group would get the rights of the mask
+    # Without the ACL, the owning group would get the rights of the mask.
+    if target.attr is None and source.acl and not made.is_team:
         made = records.get_attr(txn, made.ino)  # a user's view has cleared its set-id bits
         records.put_attr(txn, replace(made, mode=made.mode & ~0o777 | source.mode & 0o777, acl=source.acl))
     return records.get_attr(txn, made.ino)
+
+
+def copied_mode(txn: Txn, source: Attr, directory: InodeId) -> int:
+    """Return the mode for a copy in `directory`. A team gets even what was private outside its folder."""
+    is_entering = not source.is_team and records.get_directory(txn, directory).is_team
+    return team_mode(source.mode) if is_entering else source.mode
 
 
 def copy_xattrs(txn: Txn, source: InodeId, target: InodeId, without: Container[bytes] = ()) -> None:

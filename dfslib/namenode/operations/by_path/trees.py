@@ -25,7 +25,7 @@ from dfslib.errors import (
 from dfslib.model import CAPABILITY_XATTR, PATH_MAX, Attr, BlockRef, Extent, FileType, InodeId, format_etag
 from dfslib.namenode.operations.by_path.contents import EMPTY, Content
 from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
-from dfslib.tree import content, records
+from dfslib.tree import content, records, teams
 from dfslib.tree.acls import limited_mode
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
@@ -35,7 +35,7 @@ from dfslib.tree.link import link
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file
 from dfslib.tree.operations.names import RemovalKind, remove_name
-from dfslib.tree.operations.operation import Done, Operation, Query
+from dfslib.tree.operations.operation import Done, Operation, Query, user_of
 from dfslib.tree.operations.places import ByPath, Named
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.xattr import list_xattrs, remove_xattr, set_xattr
@@ -194,7 +194,7 @@ def _set_metadata(txn: Txn, attr: Attr, metadata: Metadata, now_ns: int) -> None
             set_xattr(txn, attr.ino, name, value, now_ns)
     if (metadata.mode, metadata.uid, metadata.gid, metadata.mtime_ns) != (None, None, None, None):
         change = AttrChange(mode=metadata.mode, uid=metadata.uid, gid=metadata.gid, mtime_ns=metadata.mtime_ns)
-        set_attrs(txn, attr.ino, change, now_ns)
+        set_attrs(txn, attr.ino, teams.of_upload(attr, change, user_of(txn)), now_ns)
     if (capability := (metadata.xattrs or {}).get(CAPABILITY_XATTR)) is not None:  # last: a new owner would drop it
         set_xattr(txn, attr.ino, CAPABILITY_XATTR, capability, now_ns)
 

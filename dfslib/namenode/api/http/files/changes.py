@@ -258,8 +258,8 @@ def _rename(target: RequestPath, params: Params) -> Operation:
 
 
 def _mkdir(target: RequestPath, params: Params) -> Operation:
-    mode = params.mode("mode")
-    new = DEFAULT_DIRECTORY if mode is None else NewInode(type=FileType.DIRECTORY, mode=mode)
+    mode, is_copied = params.mode("mode"), params.flag("copied")
+    new = DEFAULT_DIRECTORY if mode is None else NewInode(type=FileType.DIRECTORY, mode=mode, is_copied=is_copied)
     if params.flag("parents"):
         return names.MakeDirectories(target, new)
     return names.Create(ByPath(target, name_itself), new)
@@ -273,7 +273,9 @@ def _symlink(target: RequestPath, params: Params) -> Operation:
 def _setattr(target: RequestPath, params: Params) -> Operation:
     if (change := change_of(params)) == AttrChange():
         raise InvalidArgument("nothing to set: give mode, uid, gid, atime or mtime", target.text)
-    return attributes.SetAttributes(ByPath(target, followed if params.flag("follow", True) else unfollowed), change)
+    place = ByPath(target, followed if params.flag("follow", True) else unfollowed)
+    origin = attributes.Origin.UPLOAD if params.flag("copied") else attributes.Origin.USER
+    return attributes.SetAttributes(place, change, origin=origin)
 
 
 _OPERATIONS: Final[Mapping[str, Callable[[RequestPath, Params], Operation]]] = {

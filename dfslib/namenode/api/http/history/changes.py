@@ -13,6 +13,7 @@ from aiohttp import web
 
 from dfslib.errors import DfsError, InvalidArgument, NotADirectory, NotPermitted, QuotaExceeded, Stale
 from dfslib.model import InodeId, Rights
+from dfslib.namenode.access.admission import log_action
 from dfslib.namenode.api.http.files.parsing import open_path, to_of
 from dfslib.namenode.api.http.history.versions import Reap, Version, Versions, by_names, settle
 from dfslib.namenode.history.schedules.retention import WEEK_NS, dated_name
@@ -234,7 +235,9 @@ class HistoryChangeRoutes:
                 purge = _Purge(self._engine.read(partial(purging.Search, names=path.target.path.names)))
             while not purge.search.is_done and self._clock.monotonic_s() < now_s + _REQUEST_S:
                 if files := self._engine.read(purge.step):
+                    before = purge.files
                     purge.record(*await self._engine.transact(partial(purging.purge, files=files)))
+                    log_action(request, "purge", path=path.target.text, files=purge.files - before)
                 await asyncio.sleep(0)
         if not purge.search.is_done:
             self._suspend(raw, purge)
