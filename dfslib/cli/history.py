@@ -59,7 +59,11 @@ def author_of(version: Version) -> str:
         return "-"
     token = removal.token_name or removal.token
     who = token or "anonymous" if removal.uid is None else f"uid {removal.uid}" + (token and f" ({token})")
-    words = [who, removal.mount and f"on {removal.mount}", removal.address and f"from {removal.address}"]
+    words = [
+        removal.user or who,
+        removal.mount and f"on {removal.mount}",
+        removal.address and f"from {removal.address}",
+    ]
     return on_one_line(" ".join(filter(None, words)))
 
 

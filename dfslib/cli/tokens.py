@@ -39,7 +39,11 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         help="create: print a new token, which is shown only once; ls: list tokens; revoke: invalidate a token",
     )
     parser.add_argument(
-        "id", metavar="ID", nargs="?", type=nonempty, help="revoke: the first 8 characters after dfs_, or an access key"
+        "id",
+        metavar="ID|NAME",
+        nargs="?",
+        type=nonempty,
+        help="revoke: the first 8 characters after dfs_, an access key, or the name of a user or of tokens",
     )
     add_create_options(parser, "token", has_admin=True)
     add_key_options(parser)
@@ -99,7 +103,7 @@ def _usage_error(args: argparse.Namespace) -> str:
     if args.uid is not None and args.rights == "admin":
         return "--admin cannot be combined with --uid: an admin token always acts as root"
     if args.action == "revoke" and (args.id is None) == (args.path is None):
-        return "give either a token ID, or --path DIR to revoke all tokens for a directory"
+        return "give either a token ID or a NAME, or --path DIR to revoke all tokens for a directory"
     if args.action != "revoke" and args.id is not None:
         return f"too many arguments: {args.id}"
     if args.action == "ls" and args.path is not None:
@@ -211,6 +215,7 @@ COMMAND = Command(
   export DFS_TOKEN=$(dfs token create --rw)
   dfs token ls
   dfs token revoke 3f2a77c1
+  dfs token revoke ann                          all tokens and S3 keys of this user, or with this --name
   dfs token create --data-dir /srv/dfs/namenode --admin      on the namenode's machine, if all tokens are lost
 
 Clients need a token, unless the namenode listens on loopback and has no tokens yet. They read it from DFS_TOKEN,

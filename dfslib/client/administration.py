@@ -371,7 +371,8 @@ class Administration:
     def revoke_token(self, token_id: str | None = None, *, path: RemotePath | None = None) -> list[TokenInfo]:
         """Revoke one token by id or access key, or all tokens for the directory `path`. Return the remaining ones.
 
-        Raises FileNotFoundError if no token matches.
+        If `token_id` is no id, it is a name: all tokens that have it, or belong to that user, are revoked. Raises
+        FileNotFoundError if no token matches.
         """
         if (token_id is None) == (path is None):
             raise ValueError("pass exactly one of token_id and path")

@@ -440,6 +440,7 @@ class Removal(Result, frozen=True):
 
     `token` is the id of its token or S3 key, and `token_name` the name while that exists. `mount` names the mount or
     gateway that it used. `uid` is that of the calling process on a mount, and otherwise the token's, if it has one.
+    `user` is the name of the person, if that is a user of the cluster.
     """
 
     reason: str
@@ -449,6 +450,7 @@ class Removal(Result, frozen=True):
     uid: int | None
     address: str
     mount: str
+    user: str = ""
 
 
 class Contents(Result, frozen=True):

@@ -22,7 +22,7 @@ from aiohttp import web
 
 from dfslib.config import ConfigError, load_for
 from dfslib.errors import DfsError
-from dfslib.namenode.access.admission import admission, name_of
+from dfslib.namenode.access.admission import admission, sender_of
 from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.api.http.app import make_app
@@ -137,7 +137,7 @@ class NameNode:
             HostNames(settings["DFS_ALLOWED_HOSTS"] or (), lambda: [node.public_url for node in peers.registry.all()]),
             Origins(settings["DFS_CORS_ORIGINS"] or ()),
             admission(control.authenticator, cluster, peers.limits, durability.standby.before_change),
-            audit_refusals(ports.clock.monotonic_s, name_of),
+            audit_refusals(ports.clock.monotonic_s, sender_of),
         )
 
         async def end_long_requests(_: web.Application) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 from aiohttp import web
 
 from dfslib.errors import AccessDenied, NoToken, NotPermitted, Unproven
-from dfslib.runtime.audit import ANONYMOUS, log_request
+from dfslib.runtime.audit import log_request
 from dfslib.runtime.rates import Rate
 from dfslib.security.signatures import parse_signature
 from dfslib.transfer.http_errors import Listener
@@ -19,9 +19,9 @@ _AGAIN_S: Final = 60.0
 
 
 def audit_refusals(
-    monotonic: Callable[[], float], name: Callable[[web.Request], str] = lambda _: ANONYMOUS
+    monotonic: Callable[[], float], sender: Callable[[web.Request], dict[str, str]] = lambda _: {}
 ) -> Listener:
-    """Return a listener for the error middleware that audits denied requests. `name` identifies a request's client."""
+    """Return a listener for the error middleware that audits denied requests. `sender` identifies their clients."""
     unproven = Rate(1 / _AGAIN_S, monotonic, burst_s=0.0)
 
     def audit_refusal(request: web.Request, response: web.StreamResponse) -> None:
@@ -30,7 +30,7 @@ def audit_refusals(
             return
         # Rate-limited, because a datanode that awaits approval retries every few seconds.
         if code != Unproven.code or unproven.take(f"{request.remote} {request.path}", 1, 0.0) <= 0:
-            log_request("refused", request, name(request), reason=_reason(response))
+            log_request("refused", request, **sender(request), reason=_reason(response))
 
     return audit_refusal
 

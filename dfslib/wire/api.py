@@ -579,7 +579,7 @@ ENDPOINTS: Final = (
         Who.TOKEN_ADMIN,
         "DELETE",
         routes.TOKENS,
-        "Revoke a token, or all tokens for a directory",
+        "Revoke a token, or all tokens with a name, of a user or for a directory",
         TokensBody,
         ("id", "path"),
     ),

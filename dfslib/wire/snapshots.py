@@ -57,6 +57,7 @@ class RemovalBody(msgspec.Struct, frozen=True, kw_only=True):
 
     `token` is the id of the client's token or S3 key, and `token_name` its name while it exists. `mount` names the
     mount or gateway that it used. `uid` is that of the calling process on a mount, and otherwise the token's.
+    `user` is the user who has that uid on a shared mount, or else the token's user.
     """
 
     reason: Literal["deleted", "replaced", "truncated"]
@@ -66,6 +67,7 @@ class RemovalBody(msgspec.Struct, frozen=True, kw_only=True):
     uid: int | None = None
     address: str = ""
     mount: str = ""
+    user: str = ""
 
 
 class ContentsBody(msgspec.Struct, frozen=True, kw_only=True):

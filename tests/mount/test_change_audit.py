@@ -32,6 +32,7 @@ def test_changes_have_the_paths_of_their_time(make_cluster, make_mount, meta):
         ("setattr", "/a/moved/f"), ("delete", "/a/moved/f"), ("truncate", "/old/deep/file"),
     ]  # fmt: skip
     assert all(line["mount"].endswith(str(mount.path)) for line in found)
+    assert {line["caller_uid"] for line in found} == {str(os.geteuid())}
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="trusted attributes need root")

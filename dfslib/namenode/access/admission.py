@@ -194,12 +194,14 @@ def admission(
             raise
         except BaseException as error:  # the command may have been partly carried out
             if is_audited:
-                log_request("administration", request, name_of(request), failed=str(error) or "the client disconnected")
+                log_request(
+                    "administration", request, **sender_of(request), failed=str(error) or "the client disconnected"
+                )
             if isinstance(error, Undecided) and request.method not in routes.SAFE_METHODS:
                 return in_doubt(str(error))  # a 503 would promise that nothing has changed
             raise
         if is_audited:
-            log_request("administration", request, name_of(request), status=response.status)
+            log_request("administration", request, **sender_of(request), status=response.status)
         return response
 
     return admitted
@@ -217,17 +219,16 @@ def reauthenticate(clients: Clients, request: web.Request) -> Principal:
     return who
 
 
-def name_of(request: web.Request) -> str:
-    """Return the sender's name for the audit log."""
+def sender_of(request: web.Request) -> dict[str, str]:
+    """Return the audit log's fields for the sender: `who`, and `user` if its credential belongs to one."""
     who, shown = principal_of(request), read_token(shown_token(request))
-    if who.link:
-        return f"link:{who.link}"
-    return "key" if who.is_trusted else shown.id if shown is not None else ANONYMOUS
+    name = "key" if who.is_trusted else shown.id if shown is not None else ANONYMOUS
+    return {"who": f"link:{who.link}" if who.link else name, **({"user": who.account_name} if who.account else {})}
 
 
 def log_action(request: web.Request, action: str, **fields: object) -> None:
     """Write an audit log line for what an administrative request has done, if its URL does not show that."""
-    audit.info(event("administration", action=action, **fields, who=name_of(request), address=request.remote))
+    audit.info(event("administration", action=action, **fields, **sender_of(request), address=request.remote))
 
 
 def principal_of(request: web.Request) -> Principal:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import logging
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random
@@ -37,7 +38,7 @@ from dfslib.tree.create import make_directories
 from dfslib.tree.lookup import TreePath, resolve
 from dfslib.tree.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
-from dfslib.tree.users import find_user, get_user
+from dfslib.tree.users import find_user, find_user_by_name, get_user, normal_name
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
@@ -150,7 +151,7 @@ class TokenRoutes:
         return answer_json(body, 201, {"Cache-Control": "no-store"})
 
     async def revoke(self, request: web.Request) -> web.Response:
-        """Revoke one token by `id` or access key, or all tokens for `path`. Raises NotFound if none matches."""
+        """Revoke one token by `id` or access key, or all for a name or `path`. Raises NotFound if none matches."""
         params = Params(request.rel_url.raw_query_string, allowed("DELETE", routes.TOKENS))
         wanted, path = params.raw("id"), params.raw("path")
         if bool(wanted) == bool(path):
@@ -158,11 +159,11 @@ class TokenRoutes:
         names = params.directory("path") if path else None
 
         def remove(txn: Txn) -> list[str]:
-            found = [
-                token.id
-                for token in list(scan_tokens(txn))
-                if (_is_named(token, wanted) if names is None else _is_for(token, names))
-            ]
+            known = list(scan_tokens(txn))
+            if names is None:
+                found = _named(txn, known, (wanted or b"").decode("utf-8", "replace"))
+            else:
+                found = [token.id for token in known if _is_for(token, names)]
             for token_id in found:
                 delete_token(txn, token_id)
             return found
@@ -227,8 +228,17 @@ def insert_token(txn: Txn, wanted: TokenRecord, chance: Random, now_ns: int) -> 
     return text, record
 
 
-def _is_named(token: TokenRecord, name: bytes | None) -> bool:
-    return name == token.id.encode() or (bool(token.s3_secret) and name == access_key_of(token.id).encode())
+def _named(txn: ReadTxn, tokens: Sequence[TokenRecord], text: str) -> list[str]:
+    """Return the ids of the token with this id or access key, or else of all with this name or of this user."""
+    for token in tokens:
+        if text == token.id or (token.s3_secret and text == access_key_of(token.id)):
+            return [token.id]
+    name, user = normal_name(text), find_user_by_name(txn, text)
+    return [
+        token.id
+        for token in tokens
+        if (name and normal_name(token.name) == name) or (user is not None and token.account == user.id)
+    ]
 
 
 def _is_for(token: TokenRecord, path: tuple[bytes, ...]) -> bool:

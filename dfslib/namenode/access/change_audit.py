@@ -243,6 +243,7 @@ def _actor(txn: ReadTxn, context: Context) -> _Fields:
     who = context.who
     token = find_token(txn, who.token) if who.token else None
     optional = {
+        "user": who.account_name,
         "token_name": None if token is None else token.name,
         "link": who.link,
         "mount": context.mount,

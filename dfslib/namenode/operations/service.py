@@ -192,7 +192,8 @@ class Service:
         trail = None if self._audit is None else _AuditTrail(self._audit)
         who = context.who
         uid = None if who.user is None else who.user.uid
-        author = Author(KEY_CLIENT if who.is_trusted else who.token, uid, context.address, context.mount)
+        token = KEY_CLIENT if who.is_trusted else who.token
+        author = Author(token, uid, context.address, context.mount, who.account_name, uid is None)
 
         def authorise(txn: ReadTxn) -> None:
             """Check the client's rights, unless the request is a mount's retry of one that was already applied.

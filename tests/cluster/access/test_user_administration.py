@@ -137,6 +137,63 @@ def test_import_leaves_explicit_uids_to_their_rows(dfs):
     assert (first.name, second.uid) == ("first", wanted)
 
 
+def test_revoke_by_name(run, dfs):
+    dfs.add_user("carl")
+    ids = [dfs.create_token(user="carl").id, dfs.create_s3_key(user="carl").id, dfs.create_token(name="Carl").id]
+    other = dfs.create_token(name="carla").id
+    run("token", "revoke", "carl")
+    assert {token.id for token in dfs.tokens()} & {*ids, other} == {other}
+    run("token", "revoke", "carl", status=1)
+
+
+def test_removed_user_leaves_no_tokens_or_links(dfs):
+    dfs.add_user("dora")
+    token = dfs.create_token(user="dora")
+    with HttpNameNode(dfs.url, token=token.token) as dora:
+        link = dora.share("/home/dora")
+        dfs.remove_user("dora")
+        dfs.add_user("dora", home="/home/dora2")
+        with pytest.raises(PermissionError):
+            dora.ls("/home/dora2")
+    assert not {token.id, link.id} & {one.id for one in (*dfs.tokens(), *dfs.shares())}
+
+
+def test_member_finds_only_colleagues_and_loses_a_disabled_group(dfs):
+    dfs.add_group("lab", directories="/teams/lab")
+    fred, gina, _ = dfs.add_user("fred", groups="lab"), dfs.add_user("gina", groups="lab"), dfs.add_user("hugo")
+    with HttpNameNode(dfs.url, token=dfs.create_token(user="fred").token) as client:
+        assert (client.uid_of("fred"), client.uid_of("Gina")) == (fred.uid, gina.uid)
+        with pytest.raises(FileNotFoundError):
+            client.uid_of("hugo")
+        client.write_bytes("/teams/lab/f", b"x")
+        dfs.set_group("lab", disabled=True)
+        with pytest.raises(PermissionError):
+            client.read_bytes("/teams/lab/f")
+        dfs.set_group("lab", disabled=False)
+        assert client.read_bytes("/teams/lab/f") == b"x"
+
+
+def test_audit_log_and_history_name_the_person(make_cluster, capfd, monkeypatch):
+    cluster = make_cluster(1, DFS_AUDIT="changes", DFS_LOG_FORMAT="json")
+    monkeypatch.setenv("DFS_TOKEN", make_admin(cluster))
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.import_users(io.BytesIO(b"name,role\nann,member\nboss,admin"))
+        ann, boss = (HttpNameNode(cluster.url, token=dfs.create_token(rights=rights, user=name).token)
+                     for name, rights in (("ann", "rw"), ("boss", "admin")))  # fmt: skip
+    with ann, boss:
+        ann.write_bytes("/home/ann/f", b"x")
+        ann.rm("/home/ann/f")
+        for words in (["history", "/home/ann/f"], ["undelete", "--list", "/home/ann"]):
+            assert main(["--url", cluster.url, *words]) == 0
+            assert " ann from " in capfd.readouterr().out
+        with pytest.raises(PermissionError):
+            ann.purge("/home/ann/f")
+        boss.purge("/home/ann/f")
+    lines = [line for line in map(json.loads, cluster.namenode.log.read_text().splitlines()) if "user" in line]
+    found = {(line["event"], line.get("action"), line["user"]) for line in lines}
+    assert found >= {("change", "delete", "ann"), ("refused", None, "ann"), ("administration", "purge", "boss")}
+
+
 def test_only_an_admin_manages_users(cluster, dfs):
     with HttpNameNode(cluster.url, token=dfs.create_token().token) as writer:
         for method in (writer.users, writer.groups, lambda: writer.add_user("x"), lambda: writer.remove_group("x")):

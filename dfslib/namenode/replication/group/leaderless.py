@@ -10,7 +10,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError, InvalidArgument
-from dfslib.namenode.access.admission import Authenticator, name_of, route_at
+from dfslib.namenode.access.admission import Authenticator, route_at, sender_of
 from dfslib.namenode.access.app import LEADERLESS, answer_login
 from dfslib.namenode.cluster.health.facts import Facts
 from dfslib.namenode.cluster.health.rules import assess
@@ -117,7 +117,7 @@ class Leaderless:
             try:
                 await self._go_on_alone(request)
             except DfsError as error:  # success raises too, since the process restarts
-                log_request("administration", request, name_of(request), outcome=error)
+                log_request("administration", request, **sender_of(request), outcome=error)
                 raise
         cluster = self._store.read(records.get_cluster)
         cluster_id = "" if cluster is None else cluster.cluster_id

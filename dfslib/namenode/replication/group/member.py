@@ -21,7 +21,7 @@ from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST
 
 from dfslib.errors import NoSuchAddress, Unavailable
-from dfslib.namenode.access.admission import Authenticator, name_of, shown_token
+from dfslib.namenode.access.admission import Authenticator, sender_of, shown_token
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.cookies import log_out
 from dfslib.namenode.access.credentials import Credentials
@@ -165,7 +165,7 @@ class GroupMember:
         self._root: Root | None = None
         names = HostNames(settings["DFS_ALLOWED_HOSTS"] or ())
         self._guarded = error_middleware(
-            audit_refusals(ports.clock.monotonic_s, name_of), guard=guard(names, Origins(()))
+            audit_refusals(ports.clock.monotonic_s, sender_of), guard=guard(names, Origins(()))
         )
         """The middleware of the requests that this class answers itself."""
         self._handover = Handover(settings["DFS_STOP_TIMEOUT"])

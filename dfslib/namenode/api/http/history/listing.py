@@ -17,6 +17,7 @@ from dfslib.namenode.history.snapshots.tree_size import TreeSize
 from dfslib.namenode.history.snapshots.version_search import ROUTES_MAX, VersionSearch, routes_to
 from dfslib.namenode.operations.by_path.paths import ClientPath
 from dfslib.security.modes import LIST, require
+from dfslib.tree import users
 from dfslib.tree import versions as kept
 from dfslib.tree.lookup import is_below
 from dfslib.tree.tokens import find_token
@@ -169,8 +170,18 @@ class Listing:
             token_names[token] = "" if known is None else known.name
         return RemovalBody(
             reason=_REASONS[record.reason], time_ns=record.time_ns, token=token, token_name=token_names[token], uid=uid,
-            address=address, mount=mount,
+            address=address, mount=mount, user=self._engine.read(partial(_person, record)),
         )  # fmt: skip
+
+
+def _person(record: kept.Version, txn: ReadTxn) -> str:
+    """Return the name of the user who made a version, or ""."""
+    author = record.author
+    if author.is_root and author.uid and (owner := users.find_uid(txn, author.uid)) is not None:
+        user = users.find_user(txn, owner.user)
+        if user is None or user.created_s <= record.time_ns // 10**9:  # or the uid was somebody else's then
+            return owner.name
+    return author.user
 
 
 def _snapshots_below(top: InodeId, txn: ReadTxn) -> list[Snapshot]:

@@ -13,7 +13,7 @@ from msgspec.structs import asdict, replace
 
 from dfslib.errors import AccessDenied, Exported, InvalidArgument, NotADirectory, NotFound
 from dfslib.model import FILE_SIZE_MAX, Attr, FileType, InodeId, Rights, is_in_snapshot
-from dfslib.namenode.access.admission import name_of, principal_of
+from dfslib.namenode.access.admission import principal_of, sender_of
 from dfslib.namenode.access.clients import Clients, require_writing
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
@@ -98,7 +98,7 @@ class ShareRoutes:
 
             with naming(target.text):
                 body = await self._engine.transact(insert)
-        audit.info(event("share link created", link=body.id, kind=body.kind, path=body.path, who=name_of(request)))
+        audit.info(event("share link created", link=body.id, kind=body.kind, path=body.path, **sender_of(request)))
         return answer_json(body, 201, {"Cache-Control": "no-store"})
 
     def _insert(self, who: Principal, target: RequestPath, ttl_s: int, max_bytes: int, txn: Txn) -> NewShareBody:
@@ -169,7 +169,7 @@ class ShareRoutes:
             shares.delete_share(txn, share_id)
 
         await self._engine.transact(delete)
-        audit.info(event("share link removed", link=share_id, who=name_of(request)))
+        audit.info(event("share link removed", link=share_id, **sender_of(request)))
         return web.Response(status=204)
 
 

@@ -86,5 +86,5 @@ export function authorOf({ removal }) {
   const { uid, mount, address } = removal;
   const token = removal.token_name || removal.token;
   const who = uid === null ? token || "Anonymous" : `uid ${uid}${token && ` (${token})`}`;
-  return [who, mount && `on ${mount}`, address && `from ${address}`].filter(Boolean).join(" ");
+  return [removal.user || who, mount && `on ${mount}`, address && `from ${address}`].filter(Boolean).join(" ");
 }
