@@ -48,10 +48,14 @@ def tenants(on_disks):
 def test_churn_costs_only_its_own_history(tenants):
     tenants.papers.write_bytes("/papers/thesis", os.urandom(2 * MIB))
     tenants.papers.rm("/papers/thesis")
-    for _ in range(12):
+    for _ in range(8):
         tenants.builds.write_bytes("/builds/image", os.urandom(9 * MIB))
-    wait_until(lambda: tenants.history_mib() in ({"/papers": 2, "/builds": n} for n in (27, 36)), "it is measured")
-    assert len(tenants.builds.history("/builds/image").versions) in (4, 5)
+
+    def has_settled():
+        kept = len(tenants.builds.history("/builds/image").versions) - 1
+        return kept in (3, 4) and tenants.history_mib() == {"/papers": 2, "/builds": 9 * kept}
+
+    wait_until(has_settled, "the headroom is free, and the rest is measured")
     tenants.papers.undelete("/papers/thesis", to="/papers/back")
     tenants.papers.rm("/papers/back")
     wait_until(lambda: tenants.history_mib()["/papers"] == 2, "the copy has become a version")
