@@ -49,7 +49,7 @@ class Route(NamedTuple):
 def route_at(method: str, path: str) -> Route:
     is_change = method not in _READING and path not in (routes.BATCH, routes.BROWSER_ALIASES[routes.BATCH])
     callers = namenode_callers(method, path)
-    return Route(path, callers, is_change, callers is Who.CLIENT and path == f"{routes.FS}/{{path}}")
+    return Route(path, callers, is_change, callers is Who.CLIENT and path == routes.FS + "{path}")
 
 
 @lru_cache(maxsize=512)
