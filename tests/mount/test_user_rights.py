@@ -1,0 +1,70 @@
+"""A user's mount follows changes of the user's groups, also for open files and the kernel's caches."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+
+from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.real_cluster import MakeCluster, wait_until
+from tests.mount.real_mount import MakeMount
+
+DATA = os.urandom(300_000)
+
+
+def names(directory: Path) -> list[str]:
+    return sorted(one.name for one in directory.iterdir())
+
+
+def fails(call: Callable[..., object], *arguments: object) -> bool:
+    try:
+        call(*arguments)
+    except OSError:
+        return True
+    return False
+
+
+def test_a_mount_loses_and_gains_directories_with_its_user(
+    make_cluster: MakeCluster, make_mount: MakeMount, tmp_path: Path
+) -> None:
+    cluster = make_cluster(1)
+    with administering(cluster) as dfs, ExitStack() as stack:
+        for group in ("design", "sales"):
+            dfs.add_group(group, directories=[f"/teams/{group}"])
+            dfs.write_bytes(f"/teams/{group}/file", DATA)
+        dfs.add_user("ann", groups=["design"])
+        (tmp_path / "token").write_text(dfs.create_token(user="ann").token)
+        top = make_mount(cluster.url, "-o", f"token_file={tmp_path}/token").path
+        shared = stack.enter_context((top / "teams/design/file").open("r+b", buffering=0)).fileno()
+        own = stack.enter_context((top / "home/ann/file").open("w+b", buffering=0)).fileno()
+        assert (names(top), names(top / "teams")) == (["home", "teams"], ["design"])
+        assert os.pread(shared, len(DATA), 0) == DATA
+        assert fails(os.stat, top / "teams/sales")
+
+        os.write(own, b"one")
+        dfs.set_user("ann", add_groups=["sales"])
+        wait_until(lambda: not fails(os.stat, top / "teams/sales/file"), "the new team folder appears")
+        assert names(top / "teams") == ["design", "sales"]
+        assert os.pread(shared, len(DATA), 0) == DATA
+
+        dfs.chmod("/teams/design", 0o777)  # so that only the scope protects it
+        dfs.chmod("/teams/design/file", 0o666)
+        assert os.pread(shared, len(DATA), 0) == DATA
+        dfs.set_user("ann", remove_groups=["design"])
+        os.write(own, b" two")
+        os.fsync(own)  # it is sent with the old rights, and must not fail for that
+        wait_until(lambda: fails(os.pread, shared, 10, 0), "the cached pages of the open file are refused")
+        assert fails((top / "teams/design/file").read_bytes)
+        assert fails(lambda: (os.pwrite(shared, b"x", 0), os.fsync(shared)))
+        assert names(top / "teams") == ["sales"]
+        assert (dfs.read_bytes("/home/ann/file"), dfs.read_bytes("/teams/design/file")) == (b"one two", DATA)
+
+        assert os.pread(own, 10, 0) == b"one two"
+        dfs.disable_user("ann")
+        wait_until(lambda: fails(os.pread, own, 10, 0), "a disabled user's open file is refused")
+        assert fails(names, top)
+        dfs.enable_user("ann")
+        wait_until(lambda: not fails(os.pread, own, 10, 0), "the open file works again")
+        assert os.pread(own, 10, 0) == b"one two"
