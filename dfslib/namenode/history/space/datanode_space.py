@@ -240,6 +240,7 @@ class DatanodeSpace:
         available, size = self._available(Counter()), sum(one.size for one in chosen)
         await evict_all(self._engine, files, self._wall_ns())
         self._meter.forget(chosen)
+        self._held.snapshot_bytes = self._meter.usage.held_bytes  # or it would exceed the sum of the projects' figures
         self._dropped_s = self._monotonic()
         await self._count_coming(is_freeing=False)  # small files free nothing until half of their block is unused
         paths = self._engine.read(partial(_paths_of, {one.project for one in chosen}))
