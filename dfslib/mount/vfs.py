@@ -815,6 +815,7 @@ class VFS:
         opened = self._files.usable(handle)
         self._sharing.admit_wal_reader(opened, lock)
         holder = Holder(opened.file.ino, owner, flock)
+        await self._writeback.until_created(holder.ino, self._options.timeout_s)
         await self._locks.set(handle, holder, lock, wait=wait)
         try:
             self._files.usable(handle)

@@ -345,6 +345,12 @@ class MetadataWriteback:
         if ino is not None:
             self._steps.raise_lost(ino)
 
+    async def until_created(self, ino: InodeId, limit_s: float) -> None:
+        """Wait until the namenode knows the inode, and can check it against the token's scope. Raises Unavailable."""
+        if self._steps and ino in self._steps.made():
+            async with self._within(limit_s):
+                await self._steps.until_flushed([ino])
+
     async def flush(self, limit_s: float) -> bool:
         """Return whether all changes made so far are flushed or lost within `limit_s`."""
         with suppress(TimeoutError, NoSpace):

@@ -9,6 +9,7 @@ import pytest
 
 from dfslib.errors import AccessDenied, NotFound, Stale
 from dfslib.model import ROOT, FileType
+from dfslib.vfs.filesystem import Lock, LockKind
 from dfslib.wire import session as wire
 from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scenario import scenario
@@ -286,3 +287,13 @@ async def test_dead_mount_above_a_volume_does_not_delay_it(scene):
     began_s = scene.world.loop.time()
     await Host(scene, 1).join()
     assert scene.world.loop.time() - began_s < 3
+
+
+@scenario(1)
+async def test_a_file_can_be_locked_before_its_creation_is_flushed(scene):
+    host = await working_in(scene, "/a", await scene.token("/a"))
+    assert is_leased(host)
+    handle = await host.run(host.create(b"db", b""))
+    assert host.vfs._writeback.unflushed_files()
+    await host.run(host.vfs.set_lock(handle, 1, Lock(LockKind.WRITE, 0, 9, 1), flock=False, wait=False))
+    assert await host.run(host.vfs.get_lock(handle, 2, Lock(LockKind.READ, 0, 0, 2))) is not None
