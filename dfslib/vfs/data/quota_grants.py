@@ -132,6 +132,7 @@ class QuotaGrants:
 
     async def _claim(self, project: InodeId, share: Share, need_bytes: int, inode: InodeId) -> None:
         """Replace the grant. The caller holds the share's turn. With an `inode` of NOTHING, take no spare amount."""
+        await self._writeback.until_created(inode, self._session.timeout_s)
         epoch, queued = self._shares.epoch, self._writeback.unflushed(project)
         unflushed = Amount(queued.bytes + share.entering_bytes + self._files.pending_bytes(project), queued.files)
         share.is_held = True

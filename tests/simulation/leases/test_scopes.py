@@ -7,7 +7,7 @@ from asyncio import sleep
 
 import pytest
 
-from dfslib.errors import AccessDenied, NotFound, Stale
+from dfslib.errors import AccessDenied, NotFound, QuotaExceeded, Stale
 from dfslib.model import ROOT, FileType
 from dfslib.vfs.filesystem import Lock, LockKind
 from dfslib.wire import session as wire
@@ -297,3 +297,18 @@ async def test_a_file_can_be_locked_before_its_creation_is_flushed(scene):
     assert host.vfs._writeback.unflushed_files()
     await host.run(host.vfs.set_lock(handle, 1, Lock(LockKind.WRITE, 0, 9, 1), flock=False, wait=False))
     assert await host.run(host.vfs.get_lock(handle, 2, Lock(LockKind.READ, 0, 0, 2))) is not None
+
+
+@scenario(1)
+async def test_a_quota_applies_to_a_file_before_its_creation_is_flushed(scene):
+    await scene.call("POST", "/fs/a?op=mkdir")
+    assert (await scene.call("PUT", "/quotas/a?max_bytes=1000000")).status < 300
+    await sleep(2)
+    host = await working_in(scene, "/a", await scene.token("/a"))
+    directory = await host.run(host.vfs.mkdir(caller(), host.root, b"new", 0o755))
+    assert directory.ino in host.vfs._writeback.unflushed_files()
+    assert (await host.run(host.vfs.statfs(directory.ino))).total == 1_000_000
+    handle = await host.run(host.create(b"large", b""))
+    assert host.vfs._writeback.unflushed_files()
+    with pytest.raises(QuotaExceeded):
+        await host.run(host.vfs.write(caller(), handle, 0, bytes(2_000_000), append=False))
