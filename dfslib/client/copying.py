@@ -64,7 +64,7 @@ def _read_and_write(
         is_new = False
     with open_file(operations, source, "rb") as file:
         body = Body(cast(BinaryIO, file), moved)
-        made = operations.write(destination, body, WriteOptions(mode=info.mode if is_new else None))
+        made = operations.write(destination, body, WriteOptions(mode=info.mode if is_new else None, is_copied=True))
     if is_new and (made.uid, made.gid) != (info.uid, info.gid):
         with suppress(PermissionError):  # only root may chown, so the caller keeps the copy
             made = operations.set_attributes(destination, AttributeChange(uid=info.uid, gid=info.gid))
@@ -80,7 +80,7 @@ def copy_between(reader: Operations, source: str, writer: Operations, destinatio
     ranges = list(data_ranges(reader.transport, source, info, 0)) if info.allocated < info.size else None
     with BinaryReader(reader, source, info.etag) as file:
         body = Body(cast(BinaryIO, file), lambda count: tally.add(count, source), info.size, ranges)
-        writer.write(destination, body, WriteOptions(mode=0o600))
+        writer.write(destination, body, WriteOptions(mode=0o600, is_copied=True))
     tally.skip(body.holes, source)
     return info.size
 

@@ -49,6 +49,7 @@ class WriteOptions(msgspec.Struct, frozen=True):
     - `replication`: `all` or a number of replicas.
     - `exclusive`: fail if the path exists.
     - `if_match`: fail unless the current content has this ETag.
+    - `is_copied`: `mode` is not the user's choice, so it makes no file private in a team folder.
     """
 
     mode: int | None = None
@@ -60,6 +61,7 @@ class WriteOptions(msgspec.Struct, frozen=True):
     uid: int | None = None
     gid: int | None = None
     umask: int | None = None
+    is_copied: bool = False
 
     def query(self) -> str:
         return query(
@@ -70,6 +72,7 @@ class WriteOptions(msgspec.Struct, frozen=True):
             mtime=format_time(self.mtime_ns),
             parents=self.parents,
             replication=self.replication,
+            copied=self.is_copied and self.mode is not None,
         )
 
     def headers(self) -> dict[str, str]:

@@ -111,7 +111,7 @@ def make_home(txn: Txn, user: UserRecord, now_ns: int) -> Attr:
     _open_ancestors(txn, home, user.posix, acl.USER, now_ns)
     if home.uid == user.uid:
         return home
-    if not is_new and (home.uid or not records.is_empty(txn, home.ino)):
+    if not is_new and (home.uid or home.is_team or not records.is_empty(txn, home.ino)):
         last = users.find_uid(txn, home.uid)
         owner = f"uid {home.uid}" if last is None else f"uid {home.uid} ({last.name})"
         raise Exists(

@@ -100,15 +100,15 @@ def moved_in(attr: Attr, directory: Attr, user: User | None, uid: int | None = N
     return replace(attr, mode=mode | stat.S_ISGID, default_acl=directory.default_acl) if attr.is_dir else attr
 
 
-def of_upload(attr: Attr, change: AttrChange, user: User | None) -> AttrChange:
+def of_upload(attr: Attr, change: AttrChange, user: User | None, *, is_copied: bool = True) -> AttrChange:
     """Adapt the attributes that an upload brings along to the inode `attr`, if that is in a team folder.
 
-    The modes on the uploader's machine say nothing about the team, so they make no file private that is not.
+    A mode that `is_copied` from the uploader's machine says nothing about the team, so it makes no file private.
     """
     if not attr.is_team:
         return change
     if change.mode is None or (user is not None and user.uid != attr.uid):
         return replace(change, mode=None, gid=None)
-    stays_private = is_private(attr.mode) and is_private(change.mode)
+    stays_private = is_private(change.mode) and (is_private(attr.mode) or not is_copied)
     mode = change.mode if stays_private else team_mode(change.mode)
     return replace(change, mode=mode | (stat.S_ISGID if attr.is_dir else 0), gid=None)

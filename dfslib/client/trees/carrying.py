@@ -399,10 +399,12 @@ class Carrier:
         if not path and special_files.is_special(place := special_files.resolved(source)):
             source = place
         if not self._run.options.archive:
-            options = WriteOptions(mode=metadata.mode, uid=metadata.uid, gid=metadata.gid, umask=metadata.umask)
+            options = WriteOptions(
+                mode=metadata.mode, uid=metadata.uid, gid=metadata.gid, umask=metadata.umask, is_copied=True
+            )
             return put_file(b.operations, source, b.place(path), options, self._tally)
         # Private until it has its owner. The owner may be refused, which must not fail the upload.
-        size = put_file(b.operations, source, b.place(path), WriteOptions(mode=0o600), self._tally)
+        size = put_file(b.operations, source, b.place(path), WriteOptions(mode=0o600, is_copied=True), self._tally)
         self._set(step, metadata)
         return size
 

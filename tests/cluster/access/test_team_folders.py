@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import tempfile
+import time
 import uuid
 from contextlib import ExitStack
 from pathlib import Path
@@ -15,6 +16,7 @@ import requests
 from dfs import HttpNameNode
 from dfslib.cli.main import main
 from dfslib.client.uploads import SINGLE_BYTES
+from dfslib.tree.keeping import TEMPORARY_NS
 from tests.cluster.api.test_every_interface import WRITERS, Place, Servers
 from tests.cluster.harness.real_cluster import wait_until
 from tests.deadline import DEADLINE_S
@@ -29,6 +31,7 @@ ANN, BOB = 1001, 1002
 def servers(tmp_path_factory):
     with ExitStack() as stack:
         made = Servers(tmp_path_factory.mktemp("cluster"), stack)
+        made.dfs.set_auto_snapshots(True)
         yield made
         assert made.dfs.fsck().problems == ()
 
@@ -169,6 +172,22 @@ def test_chmod_by_the_owner_applies_exactly_and_survives_an_upload(team, tree):
         team.bob.read_bytes(file)
 
 
+def test_upload_with_an_explicit_private_mode_is_private(team):
+    team.via("http", uid=ANN, groups=[team.gid]).put("team/file?mode=600", b"x")
+    with pytest.raises(PermissionError):
+        team.bob.read_bytes(team.at("team/file"))
+
+
+@pytest.mark.parametrize("path", ["team/d", "team"])
+def test_undeleted_directory_is_shared_again(team, path):
+    team.ann.tee(team.at("team/d/file"), b"x", parents=True)
+    client = team.dfs if path == "team" else team.bob
+    client.rm(team.at(path), recursive=True)
+    client.undelete(team.at(path))
+    team.via("http", uid=ANN, groups=[team.gid]).put("team/d/new?mode=644", b"x")
+    team.check_bob_can_edit(2)
+
+
 def test_existing_directory_is_shared_except_for_private_files(team, tree):
     tree.chmod(0o755)
     team.run(ANN, "put", "-r", tree, team.at("home/old"))
@@ -209,3 +228,12 @@ def test_programs_on_a_shared_mount(team, mounted, command):
     shell(BOB, "! cat team/mine 2> /dev/null && rm -f team/mine")
     wait_until(lambda: team.dfs.read_bytes(team.at("team/d/f")) == b"a\nb\n", "the flush")
     team.check_bob_can_edit(3)
+
+
+def test_history_names_the_person_on_a_shared_mount(team, mounted):
+    uid = team.dfs.add_user(team.name, groups=team.name).uid
+    team.ann.write_bytes(team.at("team/f"), b"x")
+    born_ns = team.dfs.stat(team.at("team/f")).btime_ns
+    wait_until(lambda: time.time_ns() > born_ns + TEMPORARY_NS, "the file to be old enough for a version")
+    subprocess.run(["rm", mounted / team.at("team/f")[1:]], check=True, user=uid, group=team.gid)
+    assert [version.removal.user for version in team.dfs.history(team.at("team/f")).versions] == [team.name]

@@ -52,6 +52,18 @@ def test_first_user_closes_the_cluster_and_logs_the_administrator_in(make_cluste
         assert [token.rights for token in dfs.tokens() if token.name == "administrator"] == ["admin"]
 
 
+def test_async_client_stays_logged_in_after_the_first_user(make_cluster, monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    url = make_cluster(1).url
+
+    async def use():
+        async with AsyncNameNode(url) as dfs:
+            assert (await dfs.add_user("ann")).admin_token
+            return [user.name for user in await dfs.users()]
+
+    assert asyncio.run(use()) == ["ann"]
+
+
 def test_commands_add_change_and_remove(run, dfs):
     run("group", "add", "Design", "--dir", "/teams/design", "--gid", "2000")
     run("group", "add", "sales")

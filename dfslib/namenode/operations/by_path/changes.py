@@ -102,8 +102,9 @@ class FindWritable(Query[Writable], frozen=True):
 class Put(Store, frozen=True, kw_only=True):
     """Create or replace a file. With `parents`, missing directories are created first.
 
-    `umask` applies to the mode in `change` (`acls.limited_mode`). `description` makes it an S3 object, which may
-    have an `acl`. Raises TooLong unless the source is `assembled`, and NotDeferred.
+    `umask` applies to the mode in `change` (`acls.limited_mode`), and so does `is_copied` (`teams.of_upload`).
+    `description` makes it an S3 object, which may have an `acl`. Raises TooLong unless the source is `assembled`, and
+    NotDeferred.
     """
 
     action = "put"
@@ -113,6 +114,7 @@ class Put(Store, frozen=True, kw_only=True):
     replication: int | None = None
     change: AttrChange = _NO_CHANGE
     umask: int | None = None
+    is_copied: bool = False
     description: Description | None = None
     acl: Acl | None = None
     locks: Locks | None = None
@@ -150,7 +152,7 @@ class Put(Store, frozen=True, kw_only=True):
             attr = apply_acl(txn, bucket, location._replace(attr=attr), acl, now_ns, is_written=True)
         if self.change != _NO_CHANGE:
             mode = limited_mode(txn, location.parent, self.change.mode, self.umask)
-            change = teams.of_upload(attr, replace(self.change, mode=mode), user_of(txn))
+            change = teams.of_upload(attr, replace(self.change, mode=mode), user_of(txn), is_copied=self.is_copied)
             attr = set_attrs(txn, attr.ino, change, now_ns)
         if self.description is not None:
             parts = self.content.parts if isinstance(self.content, Joined) else None

@@ -234,6 +234,7 @@ def _put(target: RequestPath, params: Params) -> Put:
         replication=params.replication("replication"),
         change=change_of(params),
         umask=umask_of(params),
+        is_copied=params.flag("copied"),
     )
 
 
