@@ -63,6 +63,9 @@ def test_answers_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> None:
     if "{volume}" in endpoint.path:
         assert call(cluster.url, "PUT", "/volumes/declared").status == 201
     url = cluster.url.rstrip("/") + endpoint.path.format(path=name, volume="declared")
+    if endpoint.path == routes.IDS:
+        assert call(cluster.url, "POST", routes.GROUPS, b'{"name": "declared"}').status == 201
+        url += "?group=declared"
     with requests.get(url, stream=True, timeout=DEADLINE_S) as answer:  # one has no end
         assert answer.status_code in endpoint.statuses
         if isinstance(endpoint.answer, str):
