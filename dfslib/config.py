@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from dfslib.model import REPLICATION_ALL, REPLICATION_MAX
-from dfslib.server_urls import DEFAULT_PORT, check_url, full_url, full_urls
+from dfslib.server_urls import DEFAULT_PORT, check_url, full_url, full_urls, is_loopback
 from dfslib.units import parse_duration, parse_rate, parse_size
 
 NO_SOCKET: Final = "off"
@@ -300,6 +300,54 @@ def _pem(value: str) -> Path:
     return path
 
 
+def is_private_channel(url: str) -> bool:
+    """Return whether secrets may be sent to `url`: it uses HTTPS, or HTTP on loopback."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return False
+    return bool(parts.hostname) and (
+        parts.scheme == "https" or (parts.scheme == "http" and is_loopback(parts.hostname or ""))
+    )
+
+
+def _issuer(value: str) -> str:
+    url = value.strip().removesuffix("/.well-known/openid-configuration").rstrip("/")
+    if not is_private_channel(url):
+        raise ValueError("must be an https:// URL, such as https://login.example.org/realms/staff")
+    return url
+
+
+def _page_url(value: str) -> str:
+    if not re.fullmatch(r"https?://[^/?#@\s]+(/[^?#\s]*)?", url := value.strip()):
+        raise ValueError("must be the address of the web page, such as https://files.example.org/")
+    return url
+
+
+def _words(value: str) -> str:
+    return _text(value).strip()
+
+
+def _scopes(value: str) -> str:
+    return " ".join(dict.fromkeys(["openid", *value.replace(",", " ").split()]))
+
+
+def _groups(value: str) -> frozenset[str]:
+    if not (names := frozenset(name.strip().removeprefix("/") for name in value.split(",")) - {""}):
+        raise ValueError("must be names of groups, separated by commas")
+    return names
+
+
+def _client_secret(value: str) -> str:
+    try:
+        secret = Path(value).read_text("utf-8-sig", "replace").strip()
+    except OSError as error:
+        raise ValueError(f"cannot be read: {error.strerror}") from None
+    if not (secret and secret.isascii() and secret.isprintable()):
+        raise ValueError("must hold the client secret, on one line")
+    return secret
+
+
 _TOKEN: Final = re.compile(r"[!-~]{1,4096}", re.ASCII)
 
 
@@ -399,6 +447,37 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "`required`: clients need a token; `open`: anyone has full access; unset: `required`, but on loopback "
         "only once a token exists",
     ),
+    Setting(
+        "DFS_OIDC_ISSUER", _issuer, None, ("namenode",),
+        "URL of the OIDC provider for single sign-on; HTTPS, unless it is on loopback; unset: no single sign-on",
+    ),
+    Setting("DFS_OIDC_CLIENT_ID", _words, None, ("namenode",), "the client id of DFS at the provider"),
+    Setting(
+        "DFS_OIDC_CLIENT_SECRET_FILE", _client_secret, None, ("namenode",),
+        "file with the client secret; unset: DFS is a public client",
+    ),
+    Setting(
+        "DFS_OIDC_REDIRECT_URL", _page_url, None, ("namenode",),
+        "the web page's address, exactly as it is registered at the provider",
+    ),
+    Setting(
+        "DFS_OIDC_USER_GROUPS", _groups, None, ("namenode",),
+        "the provider's groups that may log in, separated by commas; `*`: everyone with an account there",
+    ),
+    Setting(
+        "DFS_OIDC_ADMIN_GROUPS", _groups, None, ("namenode",),
+        "the provider's groups whose members are admins; unset: roles are set with `dfs user set`",
+    ),
+    Setting("DFS_OIDC_NAME_CLAIM", _words, "preferred_username", ("namenode",), "the claim that names a new user"),
+    Setting(
+        "DFS_OIDC_GROUPS_CLAIM", _words, "groups", ("namenode",),
+        "the claim that lists a user's groups, or a path to it such as `realm_access.roles`",
+    ),
+    Setting(
+        "DFS_OIDC_SCOPES", _scopes, None, ("namenode",),
+        "the scopes to request; unset: `openid profile email`, and `groups` if the provider offers it",
+    ),
+    Setting("DFS_OIDC_CA", _pem, None, ("namenode",), "file with the provider's CA; unset: the system's CAs"),
     Setting(
         "DFS_AUDIT", _one_of({"access": "access", "changes": "changes"}), "access", ("namenode",),
         "`access`: log refusals and administration; `changes`: also every change and deletion by a client",

@@ -12,7 +12,11 @@ from dfslib.cli.command import Command
 if TYPE_CHECKING:
     from dfslib.cli.invocation import Invocation
 
-_PACKAGES: Final = {"server": ("crc32c", "lmdb", "prometheus_client"), "mount": ("crc32c",), "ca": ("cryptography",)}
+_PACKAGES: Final = {
+    "server": ("argon2", "crc32c", "lmdb", "prometheus_client"),
+    "mount": ("crc32c",),
+    "ca": ("cryptography",),
+}
 """Packages that indicate whether an extra is installed. pyproject.toml has the full lists."""
 
 
@@ -57,7 +61,7 @@ COMMANDS: Final = (
     Listed("export", "share local directories in the tree without copying them, until Ctrl-C", extra="server"),
     Listed("mount", "mount the tree at a local directory", "mount_command", "mount"),
     Listed("umount", "unmount, and wait until closed files are stored"),
-    Listed("login", "log in to a cluster with its setup code or a token"),
+    Listed("login", "log in to a cluster with a password, single sign-on or a token"),
     Listed("logout", "remove the stored token"),
     Listed("ls", "list directories"),
     Listed("put", "upload files and directories"),
@@ -113,6 +117,7 @@ COMMANDS: Final = (
     Listed("share", "create, list and remove links to files, directories and drop boxes"),
     Listed("user", "add, import, list, change, disable and remove users"),
     Listed("group", "add, list, change and remove groups with their team folders", "user_groups"),
+    Listed("passwd", "change your password, or set it with a link"),
     Listed("token", "create, list and revoke access tokens", "tokens"),
     Listed("s3", "run an S3 gateway, until Ctrl-C, or manage its keys and buckets"),
     Listed("webdav", "run a WebDAV gateway, until Ctrl-C"),

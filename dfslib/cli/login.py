@@ -1,23 +1,23 @@
-"""`dfs login`: exchanges the setup code for a token, or checks a token, and stores it."""
+"""`dfs login`: stores a token, which it checks or gets for a password, an approval or the setup code."""
 
 from __future__ import annotations
 
 import argparse
-import getpass
 import os
 import re
 import sys
 from typing import TYPE_CHECKING, Final
 
+from dfslib.cli import user_login
 from dfslib.cli.arguments import nonempty, whole_number
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, UsageError, describe
+from dfslib.cli.user_login import read_secret
 from dfslib.security.setup_codes import read_setup_code
 
 if TYPE_CHECKING:
     from dfslib.runtime.logins import Login
 
-_INPUT_BYTES: Final = 16384
 _LIKE_CODE: Final = re.compile(r"[0-9A-Z]{4}(-[0-9A-Z]{4}){3}")
 """A setup code as the log prints it. In lower case it could be a host name."""
 _PROMPT: Final = (
@@ -80,7 +80,10 @@ def _setup_code(text: str) -> str:
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     add_address(parser)
-    parser.add_argument("--code", type=nonempty, help="the setup code or a token (default: prompt, or standard input)")
+    way = parser.add_mutually_exclusive_group()
+    way.add_argument("--user", metavar="NAME", type=nonempty, help="log in with a password (prompt, or standard input)")
+    way.add_argument("--sso", action="store_true", help="log in on the web page, in a browser on any machine")
+    way.add_argument("--code", type=nonempty, help="the setup code or a token (default: prompt, or standard input)")
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -88,12 +91,22 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
 
     urls = urls_of(args, invocation)
     invocation.url = ",".join(urls)
-    secret = _read_secret(args.code)
-    if not secret:
-        raise UsageError("no setup code or token was given: use the prompt, --code or standard input")
-    logins.make_folder()  # fail before the code, which works only once, is spent
-    code = read_setup_code(secret)
-    login = _exchange(code, invocation) if code else _check(secret, invocation)
+    invocation.token = str  # no token, whatever is stored or set
+    if not (args.user or args.sso or args.code) and sys.stdin.isatty():
+        _ask_for_way(args, invocation)
+    code, role = None, ""
+    if args.user or args.sso:
+        logins.make_folder()
+        token = user_login.with_password(args.user, invocation) if args.user else user_login.in_browser(invocation)
+        login: Login | None = logins.Login(token.secret, is_admin=False, is_of_user=True)
+        role = token.description
+    else:
+        secret = read_secret(_PROMPT) if args.code is None else args.code.strip()
+        if not secret:
+            raise UsageError("no setup code or token was given: use the prompt, --code or standard input")
+        logins.make_folder()  # fail before the code, which works only once, is spent
+        code = read_setup_code(secret)
+        login = _exchange(code, invocation) if code else _check(secret, invocation)
     if login is None:
         return
     try:
@@ -105,23 +118,26 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
             invocation.line(login.token)
         return
     if not invocation.quiet:
-        invocation.line(f"logged in to {logins.as_typed(urls)}{' as an admin' if login.is_admin else ''}")
+        invocation.line(f"logged in to {logins.as_typed(urls)}{' as an admin' if login.is_admin else role}")
     for name in ("DFS_TOKEN", "DFS_TOKEN_FILE"):
         if os.environ.get(name):
             invocation.write_error(f"dfs: {name} is set and overrides this login: unset it")
 
 
-def _read_secret(given: str | None) -> str:
-    from dfslib.runtime.shown_token import decode_text
+def _ask_for_way(args: argparse.Namespace, invocation: Invocation) -> None:
+    """If the cluster has users, ask for a name, and set the option that the answer stands for."""
+    from dfslib.security.tokens import read_token
 
-    if given is not None:
-        return given.strip()
-    if not sys.stdin.isatty():
-        return decode_text(sys.stdin.buffer.read(_INPUT_BYTES)).partition("\n")[0].strip()
-    try:
-        return getpass.getpass(_PROMPT).strip()
-    except EOFError:
-        return ""
+    cluster = user_login.describe(invocation)
+    if not (cluster.has_users or cluster.sso_url):
+        return
+    sys.stderr.write(f"User name (or Enter for {'single sign-on' if cluster.sso_url else 'a token or setup code'}): ")
+    sys.stderr.flush()
+    answer = sys.stdin.readline().strip()
+    if read_token(answer) or _LIKE_CODE.fullmatch(answer):
+        args.code = answer
+    else:
+        args.user, args.sso = answer, not answer and cluster.sso_url is not None
 
 
 def _exchange(code: str, invocation: Invocation) -> Login:
@@ -129,7 +145,6 @@ def _exchange(code: str, invocation: Invocation) -> Login:
     from dfslib.errors import Unavailable
     from dfslib.runtime.logins import Login, token_name
 
-    invocation.token = str  # no token, whatever is stored or set
     try:
         return Login(exchange_setup_code(invocation.namenode.transport, code, token_name()).token, is_admin=True)
     except OSError as error:
@@ -145,38 +160,38 @@ def _check(token: str, invocation: Invocation) -> Login | None:
     """Verify a token with the namenode, and return the login to store. If it is invalid, print an error and return
     None.
     """
-    from dfslib.errors import AccessDenied, NoToken
     from dfslib.runtime.logins import Login
     from dfslib.security.tokens import read_token
 
-    parsed = read_token(token)
-    if parsed is None:
-        invocation.complain("this is neither a setup code (XXXX-XXXX-XXXX-XXXX) nor a complete token (dfs_...)")
+    if read_token(token) is None:
+        invocation.complain(
+            "this is neither a setup code (XXXX-XXXX-XXXX-XXXX) nor a complete token (dfs_...); "
+            "for a password, add --user"
+        )
         return None
-    invocation.token = token
-    try:
-        # A cluster that needs no token answers whatever it is sent, so look for this one in the list.
-        if rights := [known.rights for known in invocation.namenode.tokens() if known.id == parsed.id]:
-            return Login(token, is_admin=rights == ["admin"])
-    except PermissionError as error:
-        if isinstance(error.__cause__, AccessDenied):
-            return Login(token, is_admin=False)
-        if not isinstance(error.__cause__, NoToken):
-            raise
+    found = user_login.describe(invocation, token)
+    if found.status == "unchecked":
+        invocation.complain("the namenode cannot check tokens before its metadata is open: try again then")
+        return None
+    if found.token is not None:
+        return Login(token, is_admin=found.token.rights == "admin" and found.token.user is None)
     invocation.complain("the namenode does not accept this token: it is unknown, revoked or expired")
     return None
 
 
 COMMAND = Command(
     examples="""\
-  dfs login 10.0.0.1                              prompts for the setup code or a token
+  dfs login 10.0.0.1                              prompts for your name, the setup code or a token
+  dfs login 10.0.0.1 --user ann                   prompts for the password
+  dfs login 10.0.0.1 --sso                        prints a link to open in any browser
   dfs login 10.0.0.1 --code 7GQ4-ZK2M-0XWD-R9TB
   dfs login https://files.example.org/ < laptop.token
   dfs login node1,node2,node3                     a group, with the addresses that you will use
   sudo dfs login 10.0.0.1                         for /etc/fstab, systemd and the volume plugin
 
 Commands, mounts and Python then use the token for exactly these addresses. It is stored in ~/.config/dfs/tokens/
-(XDG_CONFIG_HOME). DFS_TOKEN and DFS_TOKEN_FILE override it.""",
+(XDG_CONFIG_HOME). DFS_TOKEN and DFS_TOKEN_FILE override it. A user's login lasts 30 days, so give a permanent mount a
+token from dfs token create.""",
     configure=_configure,
     run=_run,
 )

@@ -29,13 +29,14 @@ def _create_key(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.uid is None and (args.gid is not None or args.groups is not None):
         raise UsageError("--gid and --groups require --uid")
     dfs = invocation.namenode
-    existed = args.path is None or dfs.exists(args.path)
-    linked = [] if existed else [bucket.path for bucket in dfs.buckets() if bucket.linked]
+    existed = not tokens.is_missing(args.path, invocation)
     made = dfs.create_s3_key(
         args.path or "/", args.rights or "rw", ttl_s=args.ttl, name=args.name or "", uid=args.uid, gid=args.gid,
         groups=args.groups or (), user=args.user,
     )  # fmt: skip
-    if not existed and made.path not in linked:  # also with --quiet and --json: the path may be mistyped
+    may_be_new = not existed and (made.user is None or (own := dfs.whoami().token) is None or own.rights == "admin")
+    linked = [bucket.path for bucket in dfs.buckets() if bucket.linked] if may_be_new else []
+    if may_be_new and made.path not in linked:  # also with --quiet and --json: the path may be mistyped
         invocation.write_error(
             f"dfs: {on_one_line(made.path)} did not exist and was created. If the path is wrong, run "
             f"`dfs s3 key rm {made.access_key}` and remove the directory"

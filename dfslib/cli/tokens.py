@@ -127,7 +127,7 @@ def use_root_key(args: argparse.Namespace, invocation: Invocation) -> None:
 
 def _create(args: argparse.Namespace, invocation: Invocation) -> None:
     is_first = all(token.access_key for token in invocation.namenode.tokens())
-    is_new_directory = args.path is not None and not invocation.namenode.exists(args.path)
+    is_new_directory = is_missing(args.path, invocation)
     made = invocation.namenode.create_token(
         args.path or "/",
         args.rights or "rw",
@@ -154,6 +154,14 @@ def _create(args: argparse.Namespace, invocation: Invocation) -> None:
             invocation.write_error("dfs: all clients and mounts need a token from now on, unless DFS_AUTH=open")
             invocation.write_error("dfs: new datanodes need an approval or the secret, unless DFS_JOIN=open")
     invocation.line(made.token)
+
+
+def is_missing(path: str | None, invocation: Invocation) -> bool:
+    """Return whether creating a token for `path` would create that directory, as far as the client can see."""
+    try:
+        return path is not None and not invocation.namenode.exists(path)
+    except PermissionError:  # the request for the token reports what is wrong
+        return False
 
 
 def _revoke(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -184,7 +192,7 @@ def show(tokens: list[TokenInfo], invocation: Invocation, kind: str, *, as_json:
                 on_one_line(token.path),
                 format_time(token.created_s),
                 _expiry(token),
-                on_one_line(token.name),
+                on_one_line(f"{token.name} (login)".strip() if token.login else token.name),
             ]
         )
     invocation.lines(align(rows, "lllllll"))

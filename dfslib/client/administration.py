@@ -30,6 +30,7 @@ from dfslib.client.results import (
     ErasurePolicy,
     ErasureStatus,
     Health,
+    LoginInfo,
     MemberInfo,
     MountInfo,
     NamenodeInfo,
@@ -72,10 +73,13 @@ def share_id(link: str) -> str:
 
 def exchange_setup_code(transport: Transport, code: str, name: str) -> NewToken:
     """Exchange a new cluster's setup code for its first admin token, which gets this name."""
-    body, headers = Body(msgspec.json.encode({"code": code, "name": name})), {"Content-Type": "application/json"}
-    return transport.call(
-        admin_request("POST", routes.LOGIN, body=body, headers=headers, repeat=Repeat.UNCHANGED), NewToken
-    )
+    return transport.call(_post(routes.LOGIN, code=code, name=name), NewToken)
+
+
+def _post(route: str, **fields: str) -> HttpRequest:
+    """Return a request with these fields as JSON. The namenode does not deduplicate it."""
+    body, headers = Body(msgspec.json.encode(fields)), {"Content-Type": "application/json"}
+    return admin_request("POST", route, body=body, headers=headers, repeat=Repeat.UNCHANGED)
 
 
 _NAMENODES: Final = admin_request("GET", routes.CLUSTER_NAMENODES)
@@ -336,8 +340,29 @@ class Administration:
         """Return the versions of the namenode, the datanodes and the mounts."""
         return self.transport.call(HttpRequest("GET", routes.CLUSTER_UPGRADE), UpgradeStatus)
 
+    def whoami(self) -> LoginInfo:
+        """Describe this client's token and its user, or say why the token is not valid."""
+        return self.transport.call(admin_request("GET", routes.LOGIN), LoginInfo)
+
+    def log_in(self, user: str, password: str, *, name: str = "") -> NewToken:
+        """Return a login of 30 days with this `name`. Pass its `token` to a new client. Raises PermissionError."""
+        return self.transport.call(_post(routes.LOGIN_PASSWORD, user=user, password=password, name=name), NewToken)
+
+    def log_out(self) -> None:
+        """End the login that this client uses. A token that is not a login stays valid."""
+        self.transport.send(admin_request("DELETE", routes.LOGIN))
+
+    def change_password(self, user: str, old_password: str, password: str) -> None:
+        """Replace a user's password. The user's logins end, except this client's. Raises PermissionError."""
+        self.transport.send(_post(routes.LOGIN_NEW_PASSWORD, user=user, old_password=old_password, password=password))
+
+    def set_password(self, link: str, password: str) -> str:
+        """Set a password with the one-time link of a user, and return the user's name. Raises PermissionError."""
+        secret = link.strip().rpartition("#password=")[2]
+        return self.transport.call(_post(routes.LOGIN_NEW_PASSWORD, link=secret, password=password), str, "user")
+
     def tokens(self) -> list[TokenInfo]:
-        """List the cluster's tokens and S3 keys, without their secrets."""
+        """List the cluster's tokens, S3 keys and logins, or a member's own, without their secrets."""
         return self.transport.call(admin_request("GET", routes.TOKENS), list[TokenInfo], "tokens")
 
     def create_token(

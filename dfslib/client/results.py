@@ -531,7 +531,7 @@ class TokenInfo(Result, frozen=True):
     `rights` is `ro`, `rw` or `admin`, and applies to the tree at `path`. The client acts as `uid`, `gid` and `groups`,
     or as root if `uid` is None. Times are in seconds since the epoch; `expires_s` is None if it never expires.
     `access_key` is None unless the token is an S3 key. If it belongs to a `user`, it has that user's current rights,
-    which `rights` and `path` only narrow.
+    which `rights` and `path` only narrow. `login` is true if the user got it by logging in.
     """
 
     id: str
@@ -545,6 +545,24 @@ class TokenInfo(Result, frozen=True):
     groups: tuple[int, ...] = ()
     access_key: str | None = None
     user: str | None = None
+    login: bool = False
+
+
+class LoginInfo(Result, frozen=True):
+    """What the namenode knows about a client.
+
+    `status` is `valid`, `open` (no token is needed), `missing`, `expired`, `unknown` or `unchecked`. `token` has the
+    current rights of a valid token. If that is a user's, `directories` are those it reaches, and `home` is the user's.
+    `sso_url` is the web page's address if the cluster has single sign-on.
+    """
+
+    status: str
+    token: TokenInfo | None = None
+    directories: tuple[str, ...] | None = None
+    home: str | None = None
+    has_password: bool = False
+    has_users: bool = False
+    sso_url: str | None = None
 
 
 class UserInfo(Result, frozen=True):

@@ -433,12 +433,13 @@ class Transport:
         After a 401, retries once if a different token is available. Otherwise raises NoToken.
         """
         send = partial(self.stream, method, url, body=body, answer_timeout_s=answer_timeout_s, may_repeat=may_repeat)
-        if self._token is None or any(url == server[:-1] + routes.LOGIN for server in self.urls):
+        is_login = method == "POST" and any(url.startswith(server[:-1] + routes.LOGIN) for server in self.urls)
+        if self._token is None or (is_login and not url.endswith(routes.LOGIN_NEW_PASSWORD)):
             return send(headers)
         token, is_new = self._token.text(), False
         while True:
             response = send({**headers, **authorization(token)})
-            if response.headers.get(routes.HEADER_ERROR) != NoToken.code:
+            if is_login or response.headers.get(routes.HEADER_ERROR) != NoToken.code:  # that 401 is for the password
                 return response
             response.close()
             refused, token = token, token if is_new else self._blocking(partial(self._token.renew, token))

@@ -1,7 +1,7 @@
 """The tokens that `dfs login` stores: one private file for each namenode address.
 
-A file has the token on its first line and `admin` or `limited` on its second. It is replaced by a rename, so readers
-and concurrent writers need no lock.
+A file has the token on its first line and `admin`, `limited` or `user` on its second. It is replaced by a rename, so
+readers and concurrent writers need no lock.
 """
 
 from __future__ import annotations
@@ -26,8 +26,11 @@ _NAME_MAX: Final = 100
 
 
 class Login(NamedTuple):
+    """A stored token. A user's login is never `is_admin`, so no admin token from Docker replaces it when it ends."""
+
     token: str
     is_admin: bool
+    is_of_user: bool = False
 
     def __repr__(self) -> str:
         return f"Login(is_admin={self.is_admin})"
@@ -86,11 +89,12 @@ def store(urls: Sequence[str], login: Login) -> None:
     """Store a login for each of these addresses. Raises OSError."""
     import tempfile  # every command imports this module, and few store a login
 
+    kind = "user" if login.is_of_user else "admin" if login.is_admin else "limited"
     for url in urls:
         fd, temporary = tempfile.mkstemp(dir=make_folder(), prefix=".new-")  # mode 0600
         try:
             with os.fdopen(fd, "w") as file:
-                file.write(f"{login.token}\n{'admin' if login.is_admin else 'limited'}\n")
+                file.write(f"{login.token}\n{kind}\n")
                 file.flush()
                 os.fsync(fd)
             Path(temporary).replace(file_of(url))
@@ -159,7 +163,7 @@ def _read(path: Path, owner: int | None = None) -> tuple[int, Login] | None:
     if not words or owner not in (None, status.st_uid):
         return None
     try:
-        return status.st_mtime_ns, Login(check_token(words[0]), words[1:] == ["admin"])
+        return status.st_mtime_ns, Login(check_token(words[0]), words[1:] == ["admin"], words[1:] == ["user"])
     except ValueError:  # the next login replaces a damaged file
         return None
 

@@ -60,6 +60,7 @@ have entries.
 | `Un` name           | user id         | one for each user |
 | `Uo` hash           | user id         | one for each user with an OIDC identity, of which this is the hash |
 | `Uu` uid            | UidRecord       | the last user with this uid, who may have been removed |
+| `Ut` id token       | (empty)         | one for each token, S3 key and login of that user (tokens.py) |
 | `Ug` gid            | GroupRecord     | a group; every gid in a user's `groups` has one |
 | `Um` name           | gid             | one for each group |
 | `Ud` gid            | name            | the gid is or was that of this group, or with an empty name a primary gid |
@@ -195,6 +196,7 @@ USERS: Final = b"Ur"
 USER_NAMES: Final = b"Un"
 IDENTITIES: Final = b"Uo"
 UIDS: Final = b"Uu"
+USER_TOKENS: Final = b"Ut"
 GROUPS: Final = b"Ug"
 GROUP_NAMES: Final = b"Um"
 GIDS: Final = b"Ud"
@@ -392,6 +394,10 @@ def session_of(session_key: bytes) -> str:
 
 def token(token_id: str) -> bytes:
     return TOKENS + token_id.encode()
+
+
+def user_token(user_id: int, token_id: str = "") -> bytes:
+    return USER_TOKENS + user_id.to_bytes(8, "big") + token_id.encode()
 
 
 def user_name(name: str) -> bytes:

@@ -47,6 +47,11 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
     def __repr__(self) -> str:
         return f"<token {self.id}>"  # keeps the secret out of logs and tracebacks
 
+    @property
+    def is_password(self) -> bool:
+        """Whether it stands for its user's password on WebDAV. It has no secret of its own, and is not listed."""
+        return self.is_login and not self.digest
+
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(TokenRecord).decode
@@ -79,10 +84,21 @@ def scan_tokens(txn: ReadTxn) -> Iterator[TokenRecord]:
             yield _decode(data)
 
 
+def scan_tokens_of(txn: ReadTxn, user_id: int) -> Iterator[TokenRecord]:
+    """Yield a user's tokens, S3 keys and logins, without reading anybody else's."""
+    prefix = keys.user_token(user_id)
+    for key, _ in txn.scan(prefix, prefix_end(prefix)):
+        token = find_token(txn, key[len(prefix) :].decode())
+        assert token is not None
+        yield token
+
+
 def put_token(txn: Txn, token: TokenRecord) -> None:
     if not token.s3_secret:
         txn.put(_REQUIRED, _HAD_ADMIN if _is_admin(txn, token) or had_admin(txn) else b"")
     txn.put(keys.token(token.id), _encode(token))
+    if token.account:
+        txn.put(keys.user_token(token.account, token.id), b"")
 
 
 def _is_admin(txn: ReadTxn, token: TokenRecord) -> bool:
@@ -91,6 +107,8 @@ def _is_admin(txn: ReadTxn, token: TokenRecord) -> bool:
 
 
 def delete_token(txn: Txn, token_id: str) -> None:
+    if (token := find_token(txn, token_id)) is not None and token.account:
+        txn.delete(keys.user_token(token.account, token_id))
     txn.delete(keys.token(token_id))
 
 

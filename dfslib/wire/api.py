@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import balance, messages, routes, schedules, snapshots, trees, users, volumes
+from dfslib.wire import balance, logins, messages, routes, schedules, snapshots, trees, users, volumes
 from dfslib.wire.buckets import BucketBody, BucketsBody
 from dfslib.wire.erasure import ErasureBody, ErasurePolicyBody
 from dfslib.wire.events import CONTENT_TYPE
@@ -41,6 +41,7 @@ class Who(enum.Enum):
     CLIENT = "clients with access to all or part of the tree"
     WHOLE = "clients that may read the whole tree"
     TOKEN_ADMIN = "administrators, or anyone on a loopback namenode that never had an admin token"
+    TOKEN_OWNER = "logged-in users for their own, administrators, or anyone on loopback before the first admin token"
     ADMIN = "administrators"
     LINK = "anyone with the share link that is in the URL"
     NODE = "datanodes, with a signed request"
@@ -578,9 +579,9 @@ ENDPOINTS: Final = (
     ),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_EVICT, "End the session of a mount", MountsBody, ("mount",)),
     Endpoint(Who.WHOLE, "GET", routes.CLUSTER_UPGRADE, "List the version of each node and mount", messages.UpgradeBody),
-    Endpoint(Who.TOKEN_ADMIN, "GET", routes.TOKENS, "List the tokens and S3 keys", TokensBody),
+    Endpoint(Who.TOKEN_OWNER, "GET", routes.TOKENS, "List the tokens and S3 keys", TokensBody),
     Endpoint(
-        Who.TOKEN_ADMIN,
+        Who.TOKEN_OWNER,
         "POST",
         routes.TOKENS,
         "Create a token, and its directory if missing. The secret is returned only once",
@@ -589,7 +590,7 @@ ENDPOINTS: Final = (
         statuses=(201,),
     ),
     Endpoint(
-        Who.TOKEN_ADMIN,
+        Who.TOKEN_OWNER,
         "DELETE",
         routes.TOKENS,
         "Revoke a token, or all tokens with a name, of a user or for a directory",
@@ -597,7 +598,7 @@ ENDPOINTS: Final = (
         ("id", "path"),
     ),
     Endpoint(
-        Who.TOKEN_ADMIN,
+        Who.TOKEN_OWNER,
         "POST",
         routes.S3_KEYS,
         "Create an S3 key, and its directory if missing. The secret is returned only once",
@@ -705,6 +706,53 @@ ENDPOINTS: Final = (
         ("page",),
         body="a token",
         statuses=(201, 204),
+    ),
+    Endpoint(Who.OPEN, "DELETE", routes.LOGIN, "End the caller's login; a token stays valid", statuses=(204,)),
+    Endpoint(
+        Who.OPEN,
+        "POST",
+        routes.LOGIN_PASSWORD,
+        "Log in with a name and password",
+        NewTokenBody,
+        ("page",),
+        body=logins.PasswordLogin(user="ann", password="PASSWORD"),
+        statuses=(201, 204),
+    ),
+    Endpoint(
+        Who.OPEN,
+        "POST",
+        routes.LOGIN_NEW_PASSWORD,
+        "Set a password, with a link or the old password. The user's other logins end",
+        logins.UserNameBody,
+        ("page",),
+        body=logins.NewPassword(password="NEW PASSWORD", user="ann", old_password="PASSWORD"),
+    ),
+    Endpoint(
+        Who.OPEN,
+        "POST",
+        routes.LOGIN_LINK,
+        "Check a link to set a password, without using it up",
+        logins.UserNameBody,
+        body=logins.LinkRequest(link="SECRET"),
+    ),
+    Endpoint(Who.OPEN, "POST", routes.LOGIN_OIDC_START, "Start a login at the OIDC provider", logins.OidcStartBody),
+    Endpoint(
+        Who.OPEN,
+        "POST",
+        routes.LOGIN_OIDC,
+        "Finish a login at the OIDC provider",
+        NewTokenBody,
+        ("page",),
+        body=logins.OidcLogin(code="CODE", verifier="VERIFIER"),
+        statuses=(201, 204),
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "POST",
+        routes.LOGIN_APPROVE,
+        "Approve a waiting `dfs login`. The caller must be a user's login",
+        body=logins.Approval(request="REQUEST", code="123456"),
+        statuses=(204,),
     ),
     Endpoint(Who.OPEN, "POST", routes.LOGOUT, "Clear the login cookie", None, ("page",), statuses=(204,)),
     Endpoint(Who.OPEN, "GET", routes.HEALTHZ, "Check whether the server can serve", messages.HealthBody),

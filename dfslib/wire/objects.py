@@ -41,12 +41,15 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The gateway's client. `key` is the id of the S3 key whose signature the gateway has verified, or empty.
 
     A WebDAV client has a `token` instead, which the namenode verifies. It is empty if the client has sent none.
-    `is_exposed` says that the gateway listens on more than loopback.
+    `is_exposed` says that the gateway listens on more than loopback. With a `user`, `token` is that user's password,
+    and wrong ones count against the client's `address`.
     """
 
     key: str = ""
     token: str | None = None
     is_exposed: bool = False
+    user: str = ""
+    address: str = ""
 
     def __repr__(self) -> str:
         return f"<caller {self.key}>"  # keeps the token out of logs and tracebacks

@@ -11,6 +11,7 @@ class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
     `path` is the directory it is scoped to. `uid`, `gid` and `groups` are the identity it acts as; without `uid` it
     acts as root. Times are seconds since the epoch; if `expires_s` is None, it never expires. `access_key` is
     set only for an S3 key. `user` is the name of the user that it belongs to, whose rights it only narrows.
+    `login` is true if that user got it by logging in.
     """
 
     id: str
@@ -24,6 +25,7 @@ class TokenBody(msgspec.Struct, frozen=True, kw_only=True):
     groups: tuple[int, ...] = ()
     access_key: str | None = None
     user: str | None = None
+    login: bool = False
 
 
 class NewTokenBody(TokenBody, frozen=True):
@@ -52,12 +54,17 @@ class LoginBody(msgspec.Struct, frozen=True):
     one is; or `unchecked` while the namenode cannot read its tokens. `namenode` is the state of the metadata, or
     `leaderless`. `token` is None unless a valid token was sent; the cluster's key does not count as one. For a
     user's token it has the user's current rights and ids, and `directories` are those that the token reaches now.
+    `home` and `has_password` describe that user. `sso_url` is the web page's address if there is single sign-on.
     """
 
     status: str
     namenode: str
     token: TokenBody | None = None
     directories: list[str] | None = None
+    home: str | None = None
+    has_password: bool = False
+    has_users: bool = False
+    sso_url: str | None = None
 
 
 class TokensBody(msgspec.Struct, frozen=True):

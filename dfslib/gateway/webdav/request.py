@@ -15,6 +15,7 @@ from dfslib import errors
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.gateway.webdav import documents
 from dfslib.model import clamped_time
+from dfslib.security.tokens import is_token
 from dfslib.transfer.body import StalledBody, pieces
 from dfslib.transfer.browsers import hostname
 from dfslib.wire.conditions import parse_conditions
@@ -30,6 +31,8 @@ _LIST: Final = re.compile(rf"\s*(?:<(?P<tag>[^<>\s]+)>\s*)?\((?P<terms>(?:{_TERM
 _CLAUSES_MAX: Final = 64
 _CONDITION_BYTES_MAX: Final = 32 << 10
 """The limit on a conditional header with its repetitions. It is passed on in the session that all clients share."""
+_CREDENTIALS_MAX: Final = 1024
+"""More characters than a name and a password have together."""
 _STATUSES: Final = {
     errors.UnknownKey: 401,
     errors.Exported: 403,
@@ -66,7 +69,7 @@ class Request:
         self.lock_token: Final = self.headers.get("Lock-Token", "").strip("<> ")
         self.names, self.is_dir = _split(http.raw_path)
         self.name: Final = tree_name(self.names, is_dir=self.is_dir)
-        self.caller: Final = Caller(token=_token(self.headers.get("Authorization", "")), is_exposed=is_exposed)
+        self.caller: Final = _caller(http, is_exposed=is_exposed)
         self.guard: Final = self._guard()
         self.is_answered = False
 
@@ -146,11 +149,24 @@ def _split(url: str) -> tuple[list[bytes], bool]:
     return names, is_dir
 
 
-def _token(authorization: str) -> str:
-    """Return the bearer token or the password in an Authorization header, or nothing. The user name is ignored."""
-    kind, _, value = authorization.partition(" ")
+def _caller(http: web.Request, *, is_exposed: bool) -> Caller:
+    """Return the client that the Authorization header names. If the password is a token, the name is ignored."""
+    kind, _, value = http.headers.get("Authorization", "").partition(" ")
+    name, secret = _basic(value) if kind.lower() == "basic" else ("", value.strip() if kind.lower() == "bearer" else "")
+    if name and secret and not is_token(secret) and len(name) + len(secret) <= _CREDENTIALS_MAX:
+        return Caller(token=secret, is_exposed=is_exposed, user=name, address=http.remote or "")
+    return Caller(token=secret if secret.isascii() else "", is_exposed=is_exposed)
+
+
+def _basic(value: str) -> tuple[str, str]:
+    """Return the name and password of basic credentials (RFC 7617). Both are empty if they are malformed."""
     try:
-        token = value.strip() if kind.lower() == "bearer" else b64decode(value).partition(b":")[2].decode()
+        data = b64decode(value)
     except ValueError:
-        return ""
-    return token if token.isascii() and kind.lower() in ("basic", "bearer") else ""
+        return "", ""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:  # some clients ignore the charset of the challenge
+        text = data.decode("latin-1")
+    name, _, password = text.partition(":")
+    return name.rpartition("\\")[2], password  # Windows may put a domain before the name

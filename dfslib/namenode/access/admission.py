@@ -33,7 +33,7 @@ from dfslib.wire import routes
 from dfslib.wire.api import Who, namenode_callers
 
 _WHO: Final = web.RequestKey("who", Principal)
-_ADMINISTRATIVE: Final = (Who.ADMIN, Who.TOKEN_ADMIN)
+_ADMINISTRATIVE: Final = (Who.ADMIN, Who.TOKEN_ADMIN, Who.TOKEN_OWNER)
 _READING: Final = frozenset({"GET", "HEAD"})
 
 
@@ -94,7 +94,12 @@ class Authenticator:
                 self.require_open(request)
             return
         request[_WHO] = who = self._identify(request)
-        if what is Who.TOKEN_ADMIN:
+        if what is Who.TOKEN_OWNER and who.account and not _is_admin(who):
+            own = clients.record_of(shown_token(request))
+            if own is None or not own.is_login:  # it could create one that is wider, or lasts longer
+                raise AccessDenied("a token cannot manage tokens: log in as its user with `dfs login`")
+            return
+        if what in (Who.TOKEN_ADMIN, Who.TOKEN_OWNER):
             self._require_token_admin(request, who)
             return
         may_lack_tokens = cluster.state is not State.OPEN and clients.are_closed

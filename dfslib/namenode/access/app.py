@@ -1,6 +1,6 @@
 """`/cluster/tokens` creates, lists and revokes tokens, and `/cluster/s3/keys` creates S3 keys, which are tokens too.
 
-`/login` takes the setup code or a token.
+A member manages only the member's own. `/login` takes the setup code or a token; logins/ has the users' logins.
 """
 
 from __future__ import annotations
@@ -16,11 +16,12 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import asdict, replace
 
-from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound, NoToken
+from dfslib.errors import AccessDenied, Exists, InvalidArgument, NotADirectory, NotFound, NoToken
 from dfslib.model import ID_MAX, Rights, User, UserRole
-from dfslib.namenode.access.admission import not_open, shown_token
+from dfslib.namenode.access.admission import not_open, principal_of, shown_token
 from dfslib.namenode.access.clients import DISABLED, Clients
 from dfslib.namenode.access.cookies import answer_with_cookies, log_out, page_path
+from dfslib.namenode.access.logins.records import unused_token
 from dfslib.namenode.access.principals import of_token
 from dfslib.namenode.access.setup import USED, SetupCode
 from dfslib.namenode.access.views import ReadView
@@ -30,13 +31,13 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
-from dfslib.security.tokens import TOKEN_BYTES, is_token, new_token, read_token
+from dfslib.security.tokens import is_token
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
 from dfslib.tree.buckets import BUCKETS, create_bucket, find_bucket
 from dfslib.tree.create import make_directories
 from dfslib.tree.lookup import TreePath, resolve
-from dfslib.tree.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens
+from dfslib.tree.tokens import TokenRecord, delete_token, find_token, had_admin, put_token, scan_tokens, scan_tokens_of
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.tree.users import find_user, find_user_by_name, get_user, normal_name
 from dfslib.wire import routes
@@ -53,6 +54,8 @@ LEADERLESS: Final = "leaderless"
 _TTL_MAX: Final = 100 * 366 * 86400
 _NAME_MAX: Final = 100
 _TOKENS_MAX: Final = 10_000
+"""The limit on tokens that belong to no user. Users have their own, so that they cannot use it up."""
+_TOKENS_OF_USER_MAX: Final = 100
 _KEEP_EXPIRED_S: Final = 7 * 86400
 """How long an expired token stays in the list."""
 _LOGIN_BODY_MAX: Final = 1000
@@ -83,17 +86,18 @@ class TokenRoutes:
             web.post(routes.TOKENS, self.create),
             web.delete(routes.TOKENS, self.revoke),
             web.post(routes.S3_KEYS, self.create_s3_key),
-            web.get(routes.LOGIN, self.current_login),
             web.post(routes.LOGIN, self.login),
             web.post(routes.LOGOUT, log_out),
         ]
 
     async def list(self, request: web.Request) -> web.Response:
         Params(request.rel_url.raw_query_string, allowed("GET", routes.TOKENS))
-        return self._answer_list()
+        return self._answer_list(request)
 
     async def create(self, request: web.Request) -> web.Response:
-        wanted = self._requested(Params(request.rel_url.raw_query_string, allowed("POST", routes.TOKENS)))
+        wanted = self._requested(
+            Params(request.rel_url.raw_query_string, allowed("POST", routes.TOKENS)), principal_of(request)
+        )
         if wanted.rights is Rights.ADMIN and wanted.path:
             raise InvalidArgument("an admin token cannot be limited to a path")
         if wanted.rights is Rights.ADMIN and wanted.user is not None:
@@ -101,12 +105,16 @@ class TokenRoutes:
         return await self._issue(wanted)
 
     async def create_s3_key(self, request: web.Request) -> web.Response:
-        wanted = self._requested(Params(request.rel_url.raw_query_string, allowed("POST", routes.S3_KEYS)))
+        wanted = self._requested(
+            Params(request.rel_url.raw_query_string, allowed("POST", routes.S3_KEYS)), principal_of(request)
+        )
         if wanted.rights is Rights.ADMIN:
             raise InvalidArgument("an S3 key cannot have admin rights: parameter 'rights' must be ro or rw")
 
         def insert(txn: Txn) -> TokenRecord:
             path = _through_bucket_link(txn, wanted.path)
+            if (who := principal_of(request)).is_member and not who.scope.overlaps(path):
+                path = wanted.path  # the error must not show where somebody else's bucket is
             _prepare(txn, replace(wanted, path=path), self._clock.wall_ns())
             while True:
                 token_id, secret = new_s3_key(self._chance.randbytes(S3_KEY_BYTES))
@@ -121,13 +129,18 @@ class TokenRoutes:
         body = NewS3KeyBody(secret_key=record.s3_secret, **asdict(self._body(record)))
         return answer_json(body, 201, {"Cache-Control": "no-store"})
 
-    def _requested(self, params: Params) -> TokenRecord:
+    def _requested(self, params: Params, who: Principal) -> TokenRecord:
         """Return the token that the parameters describe, still without an id and a secret."""
         path, rights = params.directory("path"), _rights(params)
-        name = _name((params.raw("name") or b"").decode("utf-8", "replace"))
+        name = token_name((params.raw("name") or b"").decode("utf-8", "replace"))
         now_s, ttl = self._clock.wall_ns() // 10**9, params.number("ttl", 1, _TTL_MAX)
         wanted = TokenRecord("", b"", rights, path, now_s, None if ttl is None else now_s + ttl, name, _user(params))
-        if (owner := params.text("user")) is None:
+        owner = params.text("user")
+        if who.is_member:
+            if params.raw("uid") is not None or normal_name(owner or who.account_name) != who.account_name:
+                raise AccessDenied("only an admin can create a token for another user or uid")
+            owner = who.account_name
+        if owner is None:
             return wanted
         if params.raw("uid") is not None:
             raise InvalidArgument("give either 'user' or 'uid': a user's token acts with the user's uid and groups")
@@ -159,7 +172,7 @@ class TokenRoutes:
         names = params.directory("path") if path else None
 
         def remove(txn: Txn) -> list[str]:
-            known = list(scan_tokens(txn))
+            known = _managed_by(txn, principal_of(request))
             if names is None:
                 found = _named(txn, known, (wanted or b"").decode("utf-8", "replace"))
             else:
@@ -173,10 +186,7 @@ class TokenRoutes:
             raise NotFound("there is no such token", (wanted or path or b"").decode("utf-8", "replace"))
         for token_id in gone:
             log.info(event("token revoked", token=token_id))
-        return self._answer_list()
-
-    async def current_login(self, request: web.Request) -> web.Response:
-        return answer_login(request, self._clients, self._cluster.state)
+        return self._answer_list(request)
 
     async def login(self, request: web.Request) -> web.Response:
         """Exchange the setup code for an admin token, or store a token in a cookie.
@@ -191,7 +201,7 @@ class TokenRoutes:
         if is_code:
             asked = decode(body, LoginRequest)
             self._setup.require(asked.code, request.remote or "")
-            admin = TokenRecord("", b"", Rights.ADMIN, (), self._clock.wall_ns() // 10**9, name=_name(asked.name))
+            admin = TokenRecord("", b"", Rights.ADMIN, (), self._clock.wall_ns() // 10**9, name=token_name(asked.name))
             return await self._issue(admin, for_setup_code=True)
         shown = body.decode("ascii", "replace")
         who = self._clients.who(shown)
@@ -207,9 +217,9 @@ class TokenRoutes:
         is_readable = self._cluster.state is State.WAITING
         return is_readable and self._clients.record_of(shown.decode("ascii", "replace")) is not None
 
-    def _answer_list(self) -> web.Response:
+    def _answer_list(self, request: web.Request) -> web.Response:
         def read(txn: ReadTxn) -> list[TokenBody]:
-            return [token_body(txn, token) for token in scan_tokens(txn)]
+            return [token_body(txn, token) for token in _managed_by(txn, principal_of(request))]
 
         return answer_json(TokensBody(self._engine.read(read)))
 
@@ -217,15 +227,16 @@ class TokenRoutes:
 def insert_token(txn: Txn, wanted: TokenRecord, chance: Random, now_ns: int) -> tuple[str, TokenRecord]:
     """Create and store a token, and its directory. If the transaction is retried, this creates a different token."""
     _prepare(txn, wanted, now_ns)
-    while True:
-        text = new_token(chance.randbytes(TOKEN_BYTES))
-        token = read_token(text)
-        assert token is not None
-        if find_token(txn, token.id) is None:
-            break
+    text, token = unused_token(txn, chance)
     record = replace(wanted, id=token.id, digest=token.digest)
     put_token(txn, record)
     return text, record
+
+
+def _managed_by(txn: ReadTxn, who: Principal) -> list[TokenRecord]:
+    """Return the tokens that a client of these routes may list and revoke."""
+    found = scan_tokens_of(txn, who.account) if who.is_member else scan_tokens(txn)
+    return [token for token in found if not token.is_password]
 
 
 def _named(txn: ReadTxn, tokens: Sequence[TokenRecord], text: str) -> list[str]:
@@ -248,10 +259,11 @@ def _is_for(token: TokenRecord, path: tuple[bytes, ...]) -> bool:
 
 def answer_login(request: web.Request, clients: Clients, namenode: str) -> web.Response:
     """Answer `GET /login` with a description of the client's token. `namenode` is passed on to LoginBody."""
-    return answer_json(_describe(shown_token(request), clients, namenode), headers={"Cache-Control": "no-store"})
+    return answer_json(describe_login(shown_token(request), clients, namenode), headers={"Cache-Control": "no-store"})
 
 
-def _describe(shown: str, clients: Clients, namenode: str) -> LoginBody:
+def describe_login(shown: str, clients: Clients, namenode: str) -> LoginBody:
+    """Describe the token `shown`, or say why it is not valid."""
     if namenode not in (State.OPEN, State.WAITING, LEADERLESS):
         return LoginBody("unchecked", namenode)
     known = clients.record_of(shown)
@@ -273,10 +285,14 @@ def _as_used(token: TokenRecord, who: Principal) -> TokenBody:
 
 def _prepare(txn: Txn, token: TokenRecord, now_ns: int) -> None:
     """Before a token is added, delete long-expired ones, check the limit, and create the token's directory."""
-    known, path, user = list(scan_tokens(txn)), token.path, token.user
+    path, user = token.path, token.user
+    others = scan_tokens_of(txn, token.account) if token.account else scan_tokens(txn)
+    known = [other for other in others if other.account == token.account and not other.is_login]
     for old in known:
         if old.expires_s is not None and old.expires_s < now_ns // 10**9 - _KEEP_EXPIRED_S:
             delete_token(txn, old.id)
+    if token.account and len(known) >= _TOKENS_OF_USER_MAX:
+        raise InvalidArgument(f"a user can have at most {_TOKENS_OF_USER_MAX} tokens and S3 keys: revoke some first")
     if len(known) >= _TOKENS_MAX:
         raise InvalidArgument(f"the cluster has reached its limit of {_TOKENS_MAX} tokens: revoke some first")
     if token.account:
@@ -344,7 +360,8 @@ def _user(params: Params) -> User | None:
     return User(uid, uid if gid is None else gid, groups) if uid else None
 
 
-def _name(text: str) -> str:
+def token_name(text: str) -> str:
+    """Return a valid name for a token. Raises InvalidArgument."""
     if len(text) > _NAME_MAX or not text.isprintable():
         raise InvalidArgument(f"parameter 'name' must be at most {_NAME_MAX} printable characters")
     return text
@@ -356,6 +373,8 @@ def _text(path: tuple[bytes, ...]) -> str:
 
 def token_body(txn: ReadTxn, token: TokenRecord) -> TokenBody:
     user = find_user(txn, token.account) if token.account else None
+    if token.rights is Rights.ADMIN and user is not None and user.role is not UserRole.ADMIN:
+        token = replace(token, rights=Rights.WRITE)  # the record's rights only narrow the user's
     return _body(token, "" if user is None else user.name)
 
 
@@ -372,4 +391,5 @@ def _body(token: TokenRecord, user_name: str) -> TokenBody:
         groups=() if token.user is None else token.user.groups,
         access_key=access_key_of(token.id) if token.s3_secret else None,
         user=user_name or None,
+        login=token.is_login,
     )

@@ -111,14 +111,18 @@ class Clients:
         return who, None if known is None else known.expires_s
 
     def behind_gateway(self, shown: str, *, is_exposed: bool) -> Principal:
-        """Return the principal for the token that a gateway's client has sent, which may be empty. Raises NoToken.
+        """Return the principal for the token that a gateway's client has sent, which may be empty. Raises NoToken."""
+        who = self.who(shown)
+        if who is ANYBODY and not self.is_open_behind_gateway(is_exposed=is_exposed):
+            raise NoToken("log in with your name and password, or with a valid token as the password")
+        return who
+
+    def is_open_behind_gateway(self, *, is_exposed: bool) -> bool:
+        """Return whether a gateway's clients need no credentials.
 
         A cluster that is open only because it listens on loopback is not opened to the network by a gateway.
         """
-        who = self.who(shown)
-        if who is ANYBODY and (self.needs_token() or (is_exposed and self._demanded is None)):
-            raise NoToken("the password must be a valid token: create one with `dfs token create`")
-        return who
+        return not (self.needs_token() or (is_exposed and self._demanded is None))
 
     def gateway(self, shown: str) -> Principal | None:
         """Return the principal for a gateway's token, or None for any other kind of token. Raises NoToken."""

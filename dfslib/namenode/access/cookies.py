@@ -33,6 +33,9 @@ _PATHS_OF_BROWSERS: Final = (
     routes.LOGIN,
 )
 _PATHS_OF_PROGRAMS: Final = (*_PATHS, routes.METRICS)
+_DEVICE: Final = "dfs_device"
+_DEVICE_AGE_S: Final = 400 * 86400
+"""The longest that browsers keep a cookie."""
 _PAGE: Final = re.compile(r"/([A-Za-z0-9._~%!$&'()*+=:@-]+/){0,20}", re.ASCII)
 _PORT: Final = re.compile(r":(\d{1,5})$", re.ASCII)
 
@@ -69,6 +72,19 @@ def answer_with_cookies(request: web.Request, token: str) -> web.Response:
     return answer
 
 
+def device_in_cookie(request: web.Request) -> str:
+    """Return the device proof (logins/guesses.py) in the request's cookies, or ""."""
+    return request.cookies.get(_name_for_browsers(request, _DEVICE), "")
+
+
+def set_device(request: web.Request, answer: web.Response, proof: str) -> None:
+    """Store a device proof in a browser. It outlives the login, and grants nothing but password attempts."""
+    if is_browser(request.headers):
+        flags = f"HttpOnly; SameSite=Strict; Max-Age={_DEVICE_AGE_S}" + ("; Secure" if is_https(request) else "")
+        name, path = _name_for_browsers(request, _DEVICE), page_path(request) + routes.LOGIN[1:]
+        answer.headers.add("Set-Cookie", f"{name}={proof}; Path={path}; {flags}")
+
+
 async def log_out(request: web.Request) -> web.Response:
     """Handle `POST /logout` by clearing the login cookies. It needs no metadata, so it works during an outage."""
     return answer_with_cookies(request, "")
@@ -85,6 +101,6 @@ def redirect_to_cookie(request: web.Request) -> web.Response | None:
     return web.Response(status=307, headers={"Location": f".{alias}"})
 
 
-def _name_for_browsers(request: web.Request) -> str:
+def _name_for_browsers(request: web.Request, name: str = _NAME) -> str:
     port = _PORT.search(request.headers.get("Host", ""))
-    return f"{_NAME}_{port[1] if port else 'web'}"
+    return f"{name}_{port[1] if port else 'web'}"

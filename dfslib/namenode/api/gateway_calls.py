@@ -85,12 +85,16 @@ class GatewayCalls:
         self._limits.ask(self._callers.payer(caller) or session.name)
         if isinstance(call, wire.Change | wire.Prepare | webdav.Change) or self._paths.has_exclusive_leases:
             return None
+        if caller.user and self._callers.must_log_in(caller):
+            return None
         return self._read(call, self._callers.principal(caller, call))
 
     async def change(self, session: Session, seq: int, request: ForClient) -> Result:
         """Answer a call that `look` has not. A change is applied once, however often it is sent."""
         call = request.call
         assert not isinstance(call, wire.Check | wire.FindMany | wire.Pin)
+        if request.caller.user and self._callers.must_log_in(request.caller):
+            await self._callers.log_in(request.caller)
         who = self._callers.principal(request.caller, call)
         if isinstance(call, wire.Change | wire.Prepare | webdav.Change):
             require_writing(who)

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from dfslib.namenode.access.admission import Authenticator
 from dfslib.namenode.access.app import TokenRoutes
+from dfslib.namenode.access.logins.app import LoginRoutes
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.api.events.app import EventRoutes
 from dfslib.namenode.api.http.agents import AgentRoutes
@@ -83,6 +84,7 @@ class ControlPlane:
             reader_route(trust, clients, engine),
             *EventRoutes(durability.feed, engine, recovery.cluster, clients).routes(),
             *TokenRoutes(engine, clients, recovery.cluster, self.setup, clock, context.ports.chance).routes(),
+            *LoginRoutes(engine, clients, peers.passwords, recovery.cluster, settings, context.ports).routes(),
         ]
         context.jobs.add("deaths", Deaths(engine, registry, clock.monotonic_s).run_once, every_s=1)
         context.jobs.add("finding", finder.run_once, every_s=1)

@@ -149,7 +149,8 @@ class Files:
 
         paths = Paths(engine, service, self.sessions.leases, exported, entries)
         bodies = BodyStore(service, writer, Receiver(writer, packer), deferral, room, is_log_enough)
-        callers, locker = Callers(engine, clients, context.ports.clock), Locker(engine, service, self.sessions)
+        callers = Callers(engine, clients, peers.passwords, context.ports.clock)
+        locker = Locker(engine, service, self.sessions)
         lost = LostFiles(engine, registry, context.ports.clock, is_evicted)
         moves = Moves(engine, service, self.sessions, chance)
         files = FileService(service, paths, bodies, uploads, moves, lost)

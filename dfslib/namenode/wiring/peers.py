@@ -7,6 +7,7 @@ from typing import Final
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.credentials import Credentials
 from dfslib.namenode.access.limits import Limits
+from dfslib.namenode.access.logins.passwords import Passwords
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.access.root_key import open_root
 from dfslib.namenode.cluster.membership.registry import Registry
@@ -40,6 +41,7 @@ class Peers:
             store.engine, self.root, clock.wall_ns, demanded=policy.needs_token, has_secret=has_secret
         )
         store.engine.watch(self.clients.cache.committed)
+        self.passwords: Final = Passwords(store.engine, context.tasks, clock, chance)
         self.limits: Final = Limits(
             settings["DFS_LIMIT_REQUESTS"],
             settings["DFS_LIMIT_BYTES"],

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied
+from dfslib.namenode.access.logins.records import end_logins
 from dfslib.security.tokens import TOKEN_BYTES, new_token, read_token
 from dfslib.tree import users
 from dfslib.tree.transactions.engine import ReadTxn, Txn
@@ -23,7 +24,7 @@ _ID_BYTES: Final = 4
 
 
 def issue_password_link(txn: Txn, user_id: int, chance: Random, now_ns: int) -> str:
-    """Return a new link for an existing user, relative to the web page. The user's password and older link end."""
+    """Return a new link for a user, relative to the web page. The user's password, logins and older link end."""
     user = users.find_user(txn, user_id)
     assert user is not None
     secret = new_token(user.id.to_bytes(_ID_BYTES) + chance.randbytes(TOKEN_BYTES - _ID_BYTES))
@@ -31,6 +32,7 @@ def issue_password_link(txn: Txn, user_id: int, chance: Random, now_ns: int) -> 
     assert key is not None
     expires_s = now_ns // 10**9 + LINK_TTL_S
     users.put_user(txn, replace(user, password_hash="", link_digest=key.digest, link_expires_s=expires_s))
+    end_logins(txn, user.id)
     return f"#password={secret}"
 
 

@@ -6,16 +6,19 @@ A secret key never leaves the namenode. A gateway gets only the keys that are de
 from __future__ import annotations
 
 import hmac
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import Final
 
-from dfslib.errors import AccessDenied, NoToken, UnknownKey
+from dfslib.errors import AccessDenied, LimitReached, NoToken, UnknownKey
 from dfslib.model import Rights
 from dfslib.namenode.access.clients import DISABLED, Clients
+from dfslib.namenode.access.logins.passwords import WRONG, Attempt, Passwords
 from dfslib.namenode.access.principals import of_token
 from dfslib.namenode.operations.by_path.object_access import ANYONE
-from dfslib.namenode.operations.principal import Principal
+from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.runtime.clocks import Clock
 from dfslib.security.s3_keys import signature_v2, signing_key
 from dfslib.tree import buckets
@@ -33,23 +36,46 @@ _KEY_ID_MAX: Final = 64
 
 
 class Callers:
-    def __init__(self, engine: MetadataEngine, clients: Clients, clock: Clock) -> None:
+    def __init__(self, engine: MetadataEngine, clients: Clients, passwords: Passwords, clock: Clock) -> None:
+        self._passwords = passwords
         self._clients = clients
         self._engine = engine
         self._wall_ns = clock.wall_ns
 
     def payer(self, caller: wire.Caller) -> str:
         """Return the id of the valid token or the key whose limits a call counts against, or nothing."""
+        if (attempt := self._attempt(caller)) is not None:
+            with suppress(NoToken, LimitReached):
+                return (self._passwords.principal(attempt) or ANYBODY).token
         known = self._clients.record_of(caller.token) if caller.token else None
         return caller.key if known is None else known.id
+
+    def must_log_in(self, caller: wire.Caller) -> bool:
+        """Return whether the caller's password has not been checked yet. Raises UnknownKey, LimitReached."""
+        with _as_unknown_key():
+            return (attempt := self._attempt(caller)) is not None and self._passwords.principal(attempt) is None
+
+    async def log_in(self, caller: wire.Caller) -> None:
+        """Check the caller's password, so that `principal` can answer. Raises UnknownKey, LimitReached."""
+        if (attempt := self._attempt(caller)) is not None:
+            with _as_unknown_key():
+                await self._passwords.admit(attempt)
+
+    def _attempt(self, caller: wire.Caller) -> Attempt | None:
+        """Return the caller's name and password, or None if it has sent none or the cluster ignores them."""
+        if not caller.user or self._clients.is_open_behind_gateway(is_exposed=caller.is_exposed):
+            return None
+        return Attempt(caller.user, caller.token or "", caller.address)
 
     def principal(self, caller: wire.Caller, call: wire.Call | DavCall) -> Principal:
         """Return the rights with which a call runs. Raises UnknownKey, AccessDenied."""
         if caller.token is not None:
-            try:
-                return self._clients.behind_gateway(caller.token, is_exposed=caller.is_exposed)
-            except NoToken as error:  # it would concern the gateway's own session
-                raise UnknownKey(error.message) from None
+            with _as_unknown_key():
+                if (attempt := self._attempt(caller)) is None:
+                    return self._clients.behind_gateway(caller.token, is_exposed=caller.is_exposed)
+                if (who := self._passwords.principal(attempt)) is None:  # it has changed since `log_in`
+                    raise NoToken(WRONG)
+                return who
         if caller.key:
             cache = self._clients.cache
             return cache.find((caller.key,)) or cache.load((caller.key,), partial(self._with_expiry, caller))
@@ -92,3 +118,12 @@ class Callers:
             return buckets.BucketSettings() if bucket is None else buckets.get_settings(txn, bucket.attr.ino)
 
         return self._engine.read(read)
+
+
+@contextmanager
+def _as_unknown_key() -> Iterator[None]:
+    """Raise UnknownKey in place of NoToken, which would concern the gateway's own session."""
+    try:
+        yield
+    except NoToken as error:
+        raise UnknownKey(error.message) from None
