@@ -7,6 +7,7 @@ handler. Here `100 Continue` is sent only when a handler reads the body (see bod
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 from typing import Final, NoReturn
 
 from aiohttp import web
@@ -17,8 +18,11 @@ _ANY: Final = "*"
 
 
 def add_routes(app: web.Application, routes: Iterable[web.RouteDef]) -> None:
-    """Register all of the application's routes. Routes with the same path must be adjacent."""
+    """Register all of the application's routes."""
+    by_path: dict[str, list[web.RouteDef]] = {}  # aiohttp joins routes to one resource only if they are adjacent
     for route in routes:
+        by_path.setdefault(route.path, []).append(route)
+    for route in chain(*by_path.values()):
         web.RouteDef(
             route.method, route.path, route.handler, {**route.kwargs, "expect_handler": decide_later}
         ).register(app.router)

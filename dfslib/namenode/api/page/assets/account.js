@@ -1,9 +1,10 @@
-// The account area of the header: the current login and the logout button.
+// The account area of the header: the current login, and the buttons to change the password and log out.
 
 import { question } from "./dialogs.js";
 import { $, element } from "./elements.js";
 import { logOut, login } from "./login-state.js";
 import { when } from "./names.js";
+import { changePassword } from "./passwords.js";
 import { isUploading } from "./uploads.js";
 import { badge } from "./widgets.js";
 
@@ -26,11 +27,12 @@ async function logOutOrExplain() {
 export function showAccount() {
   if (login.status !== "valid") return;
   const { token } = login;
-  const name = token ? token.name || `Token ${token.id}` : "Cluster key";
+  const name = token ? token.user || token.name || `Token ${token.id}` : "Cluster key";
   const scope = token && token.path !== "/" ? ` in ${token.path}` : "";
   const expiry = token?.expires_s ? `, expires ${when(token.expires_s)}` : "";
   const rights = RIGHTS[token?.rights ?? "admin"];
   $("account").replaceChildren(
-    element("span", { id: "user", title: `${name}: ${rights}${scope}${expiry}` }, name + scope), badge(rights),
+    element("span", { id: "user", title: `${name}: ${rights}${scope}${expiry}` }, name + scope), badge(token?.login && token.rights === "rw" ? "Member" : rights),
+    ...(login.has_password ? [element("button", { id: "change-password", className: "quiet", onclick: changePassword }, "Password")] : []),
     element("button", { id: "log-out", className: "quiet", onclick: logOutOrExplain }, "Log out"));
 }

@@ -12,7 +12,7 @@ import { plots } from "./plots.js";
 import { showProjects } from "./quotas.js";
 import { ask } from "./requests.js";
 import { balance, datanodes, mounts, namenodes, services } from "./servers.js";
-import { checkLogin, isAdmin, seesEverything } from "./session.js";
+import { checkLogin, isAdmin, isMember, seesEverything } from "./session.js";
 import { loadTokens, tokensCard } from "./tokens.js";
 import { update } from "./widgets.js";
 
@@ -113,6 +113,13 @@ function clearView() {
   adminListsFor = null;
 }
 
+/** Takes the place of a poll for a member, who sees nothing of the cluster, but whose rights may change. */
+async function watchLogin() {
+  await checkLogin();
+  isPolling = false;
+  timer = setTimeout(poll, EVERY_MS);
+}
+
 /** Requests the cluster's state. A pending request is never restarted, or frequent calls would hide a hanging namenode. */
 async function poll() {
   if (restarting.aborted) return;
@@ -122,8 +129,9 @@ async function poll() {
   clearTimeout(timer);
   isPolling = true;
   try {
+    if (isMember) return await watchLogin();
     const cluster = await ask("GET", "cluster", { timeoutMs: TIMEOUT_MS });
-    if (login.status === "unchecked") checkLogin();
+    if (login.status === "unchecked" || login.token?.user) checkLogin();
     health = healthOf(cluster);
     if (!view.hidden) {
       showView(cluster);

@@ -1,5 +1,5 @@
 // Reads and changes the browser's login, and restarts the page when it ends or changes, here or in another tab.
-// The token is in a cookie that scripts cannot read.
+// The token, or the id of a user's session, is in a cookie that scripts cannot read.
 
 import { ask, onUnauthorized } from "./requests.js";
 
@@ -57,7 +57,9 @@ function restart(reason = "", address = location.href) {
 export async function checkLogin() {
   const now = await fetchLogin();
   await changing;
-  if (now.status !== "unchecked" && (now.status !== login.status || now.token?.id !== login.token?.id)) await restart();
+  if (now.status === "unchecked") return;
+  if (now.status !== login.status || now.token?.id !== login.token?.id || now.token?.rights !== login.token?.rights) await restart();
+  login.directories = now.directories; // a change of groups needs no restart
 }
 
 /** Runs `work` and postpones restarts until it has ended, so that they cannot wipe a token that is shown only once. */
@@ -74,11 +76,27 @@ export async function logIn(token) {
   await restart();
 }
 
-/** Clears the cookie and restarts the page in all tabs. Throws Refused or NoAnswer, and the login then remains. */
+/** Sends `fields` to a route below `/login`, where a 401 concerns them and not the current login. */
+export function post(route, fields) {
+  return ask("POST", `${route}?${PAGE}`, { body: JSON.stringify(fields), timeoutMs: 4 * TIMEOUT_MS, checksLogin: false });
+}
+
+/** Starts a user's session, and restarts the page in all tabs. Throws Refused or NoAnswer. */
+export async function logInAt(route, fields) {
+  await post(route, { ...fields, name: "web page", cookie: true });
+  otherTabs.postMessage("");
+  await restart();
+}
+
+/** Ends a user's session, clears the cookie and restarts the page in all tabs. Throws Refused or NoAnswer, and the login then remains. */
 export async function logOut() {
-  await ask("POST", `logout?${PAGE}`, { timeoutMs: TIMEOUT_MS });
-  otherTabs.postMessage("You logged out in another tab.");
-  await restart("You have logged out.", ROOT);
+  await withoutRestart(async () => { // a poll would otherwise find the session ended, and the cookie still set
+    const ending = login.token?.login ? ask("DELETE", "login", { timeoutMs: TIMEOUT_MS, checksLogin: false }) : Promise.resolve();
+    const note = await ending.then(() => "", () => " The namenode could not end the session, so it is listed until it expires.");
+    await ask("POST", `logout?${PAGE}`, { timeoutMs: TIMEOUT_MS });
+    otherTabs.postMessage("You logged out in another tab.");
+    await restart(`You have logged out.${note}`, ROOT);
+  });
 }
 
 onUnauthorized(checkLogin);

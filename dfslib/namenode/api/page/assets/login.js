@@ -1,10 +1,13 @@
-// The login form. It takes a token or a new cluster's setup code, which can also approve the first datanodes.
+// The login form. It takes a name and password, single sign-on, a token, or a new cluster's setup code, which can also
+// approve the first datanodes.
 
 import { waitingServers } from "./approvals.js";
 import { sentence } from "./dialogs.js";
-import { element } from "./elements.js";
-import { fetchLogin, interrupted, logIn, login, logoutReason, withoutRestart } from "./login-state.js";
+import { button, element } from "./elements.js";
+import { entry, errorLine, formOf, showCard, showFailure } from "./login-card.js";
+import { fetchLogin, interrupted, logIn, logInAt, login, logoutReason, withoutRestart } from "./login-state.js";
 import { ask } from "./requests.js";
+import { ssoButton } from "./sso.js";
 import { showNewToken, update, withCode } from "./widgets.js";
 
 const EVERY_MS = 2000;
@@ -12,6 +15,7 @@ const ENDED = {
   expired: "Your token has expired. An administrator can create a new one.",
   unknown: "Your token was revoked, or this cluster does not know it.",
 };
+const SESSION_ENDED = "Your login has ended. Log in again.";
 const OUTAGES = {
   waiting: "The namenode is waiting for its datanodes. Start them. If they are new, they may need your approval: enter the setup code or an admin token to see them.",
   leaderless: "The namenodes have no leader, so nobody can log in. Start the missing namenodes.",
@@ -20,7 +24,7 @@ const OUTAGES = {
 
 const field = element("input", { id: "token", type: "password", autocomplete: "current-password", required: true });
 const submit = element("button", { className: "primary" }, "Log in");
-const error = element("p", { id: "login-error", className: "error", role: "alert" });
+const error = errorLine();
 const outage = element("div", { id: "login-outage", role: "status" });
 const approvals = element("div", { id: "approvals" });
 
@@ -77,28 +81,51 @@ async function enter(text) {
   }
 }
 
+const hasPeople = ({ has_users: hasUsers, sso_url: ssoUrl }) => Boolean(hasUsers || ssoUrl);
+
 async function watchNamenode() {
   if (pendingCode) await enter(pendingCode);
-  if (!document.hidden) showOutage(await fetchLogin());
+  if (!document.hidden) {
+    const now = await fetchLogin();
+    showOutage(now);
+    if (hasPeople(now) && !hasPeople(login) && !field.value) location.reload(); // it was loaded during an outage
+  }
   setTimeout(watchNamenode, EVERY_MS);
 }
 
-/** Replaces the page with the form. */
-export function showLoginForm() {
-  const reason = ENDED[login.status] ?? logoutReason;
+/** Returns the ways in which users log in, and a button that switches between them and `tokenForm`. */
+function userForms(tokenForm) {
+  const name = entry("Name", "user-name", { autocomplete: "username" });
+  const password = entry("Password", "password", { type: "password", autocomplete: "current-password" });
+  const act = () => logInAt("login/password", { user: name[1].value, password: password[1].value });
+  const form = formOf({ id: "password-form", verb: "Log in", error, act }, ...name, ...password);
+  const other = button({ id: "other-form", className: "quiet" }, "Use a token or setup code");
+  other.onclick = () => {
+    [form.hidden, tokenForm.hidden] = [tokenForm.hidden, form.hidden];
+    other.textContent = form.hidden ? "Use a name and password" : "Use a token or setup code";
+    error.replaceChildren();
+    (form.hidden ? field : name[1]).focus();
+  };
+  tokenForm.hidden = true;
+  return [ssoButton("Log in with single sign-on", error), form, tokenForm, error, other];
+}
+
+/** Replaces the page with the form. `failure` is that of a single sign-on, and `purpose` says why to log in. */
+export function showLoginForm({ failure, purpose } = {}) {
+  const ended = login.status in ENDED && hasPeople(login) ? SESSION_ENDED : ENDED[login.status];
+  const reason = purpose || (ended ?? logoutReason);
   const form = element("form", {},
     element("label", { htmlFor: field.id }, "Token or setup code"), field,
-    element("p", { className: "faint" }, "A new cluster prints its setup code in the namenode’s log."), error, submit);
+    element("p", { className: "faint" }, "A new cluster prints its setup code in the namenode’s log."), submit);
   form.onsubmit = (event) => {
     event.preventDefault();
     enter(field.value.trim());
   };
-  document.title = "Log in – DFS";
-  document.body.replaceChildren(element("main", { id: "login", className: "card" },
-    element("h1", {}, element("img", { src: "page/logo.svg", alt: "", width: 32, height: 32 }), "Log in to DFS"),
+  if (failure) showFailure(error, failure);
+  showCard("Log in to DFS",
     reason && element("p", { id: "login-reason", className: "notice" }, reason),
-    interrupted && element("p", { id: "login-interrupted", className: "notice warn" }, interrupted), outage, form, approvals));
-  field.focus();
+    interrupted && element("p", { id: "login-interrupted", className: "notice warn" }, interrupted), outage,
+    ...(hasPeople(login) ? userForms(form) : [form, error]), approvals);
   showOutage(login);
   setTimeout(watchNamenode, EVERY_MS);
 }

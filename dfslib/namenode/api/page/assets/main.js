@@ -1,5 +1,5 @@
 // Navigation. The URL's fragment selects the view: #/folder, #deleted/folder, #snapshots/folder,
-// #shares/folder or #cluster.
+// #shares/folder, and #cluster or, for a member, #keys.
 //
 // Each navigation aborts the signal of the previous view. That ends its requests, listeners and dialogs, so a late
 // answer cannot reach the next view.
@@ -10,10 +10,12 @@ import { showDeleted } from "./deleted.js";
 import { $ } from "./elements.js";
 import { showFolder } from "./files.js";
 import { login, restarting } from "./login-state.js";
-import { split } from "./names.js";
+import { split, typed, viewOf } from "./names.js";
 import { showPlace } from "./place.js";
+import { isMember, mayReach } from "./session.js";
 import { showShares } from "./shares.js";
 import { showSnapshots } from "./snapshots.js";
+import { loadTokens, tokensCard } from "./tokens.js";
 
 let view = new AbortController();
 
@@ -21,16 +23,26 @@ function navigate() {
   view.abort();
   view = new AbortController();
   const place = location.hash.slice(1);
-  const current = place.match(/^cluster$|^(deleted|snapshots|shares)(?=\/)/)?.[0] ?? "files";
+  if (place === (isMember ? "cluster" : "keys")) return location.replace(isMember ? "#keys" : "#cluster");
+  const current = place.match(/^(cluster|keys)$|^(deleted|snapshots|shares)(?=\/)/)?.[0] ?? "files";
   const isCluster = current === "cluster";
-  for (const name of ["files", "deleted", "snapshots", "shares", "cluster"]) $(name).hidden = name !== current;
-  $("place").hidden = isCluster;
-  $("to-files").ariaCurrent = isCluster ? null : "page";
+  for (const name of ["files", "deleted", "snapshots", "shares", "cluster", "keys"]) $(name).hidden = name !== current;
+  $("place").hidden = isCluster || current === "keys";
+  $("to-files").ariaCurrent = $("place").hidden ? null : "page";
+  $("to-keys").ariaCurrent = current === "keys" ? "page" : null;
   $("to-cluster").ariaCurrent = isCluster ? "page" : null;
   if (isCluster) document.title = "Cluster – DFS";
+  else if (current === "keys") showKeys();
   else if (current === "files") showFolder(split(place), currentVisit(), view.signal);
   else showSection(current, split(place.slice(current.length)), view.signal);
   beginCluster();
+}
+
+function showKeys() {
+  document.title = "Keys – DFS";
+  tokensCard.hidden = false;
+  $("keys").append(tokensCard);
+  loadTokens();
 }
 
 function showSection(section, path, signal) {
@@ -66,6 +78,9 @@ function refuseStrayDrops() {
 }
 
 $("starting").remove();
+$("to-cluster").hidden = isMember;
+$("to-keys").hidden = !(isMember && login.token.login);
+if (isMember && !location.hash && login.home && mayReach(typed(login.home))) history.replaceState(null, "", viewOf(typed(login.home)));
 beginVisits(login.token?.id ?? "", () => $("files") !== null);
 ignoreRepeats();
 refuseStrayDrops();

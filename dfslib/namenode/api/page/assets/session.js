@@ -1,10 +1,13 @@
 // The current login. It is constant for the life of the page: when it ends or changes, the page is cleared and
 // reloaded, so no view has to clean up. If a login is needed, this module shows the form and never finishes loading.
 
+import { showApprovalForm } from "./command-login.js";
 import { say } from "./dialogs.js";
 import { showLoginForm } from "./login.js";
 import { interrupted, login } from "./login-state.js";
 import { isWithin, typed } from "./names.js";
+import { showLinkForm } from "./passwords.js";
+import { continueSso } from "./sso.js";
 
 /** Call after a 401 that did not come through requests.js. It never resolves if the login has ended. */
 export { checkLogin } from "./login-state.js";
@@ -19,6 +22,8 @@ export const uid = login.token?.uid ?? null;
 export const mayReach = (target) => (login.directories ?? [path]).some((directory) => isWithin(target, typed(directory)));
 export const mayWriteTo = (target) => rights !== "ro" && mayReach(target);
 export const isAdmin = rights === "admin";
+/** Whether the login belongs to a user who does not act as an admin. The page then has no view of the cluster. */
+export const isMember = Boolean(login.token?.user) && uid !== null;
 /** Whether the login covers the whole tree as root, which activity, mounts and replica locations require. */
 export const seesEverything = path === "/" && uid === null;
 
@@ -32,9 +37,25 @@ function followNext() {
   if (target.startsWith(root)) location.assign(target);
 }
 
-if (["missing", "expired", "unknown"].includes(login.status)) {
-  showLoginForm();
-  await new Promise(() => {});
+const isErrand = () => /^#(password|approve)=/.test(location.hash);
+
+/** Shows the form that the address or the lack of a login calls for, if any, and returns whether there is one. */
+async function showForm() {
+  const failure = await continueSso().catch((error) => error);
+  const errand = new URLSearchParams(isErrand() ? location.hash.slice(1) : "");
+  if (errand.has("password")) await showLinkForm(errand.get("password"));
+  else if (errand.has("approve") && login.token?.login) showApprovalForm(errand.get("approve"), errand.get("name") ?? "");
+  else if (errand.has("approve")) showLoginForm({ failure, purpose: "Log in as a user to approve the login of a terminal." });
+  else if (failure || ["missing", "expired", "unknown"].includes(login.status)) showLoginForm({ failure });
+  else return false;
+  return true;
 }
+
+addEventListener("hashchange", (event) => {
+  if (!isErrand()) return;
+  event.stopImmediatePropagation(); // a link's secret must not be requested as a folder's name
+  location.reload();
+});
+if (await showForm()) await new Promise(() => {});
 if (interrupted) say(interrupted);
 followNext();

@@ -1,4 +1,4 @@
-// Token administration. The list is loaded on demand and not polled, because each request is written to the audit log.
+// All tokens for an admin, and a member's own. The list is not polled, because each request is written to the audit log.
 
 import { RIGHTS } from "./account.js";
 import { question, sentence } from "./dialogs.js";
@@ -6,10 +6,18 @@ import { button, element } from "./elements.js";
 import { logIn, login, withoutRestart } from "./login-state.js";
 import { when } from "./names.js";
 import { ask } from "./requests.js";
+import { isMember } from "./session.js";
 import { badge, choice, labelled, showNewS3Key, showNewToken, table, update, withCode } from "./widgets.js";
 
 const DAY_S = 86400;
 const LIFETIMES = { [DAY_S]: "1 day", [30 * DAY_S]: "30 days", [365 * DAY_S]: "1 year", "": "Never" };
+
+const FOLDER_NOTE = isMember ? "" : " (created if missing)";
+const USERS_RIGHTS = { ro: RIGHTS.ro, rw: RIGHTS.rw };
+
+/** Returns the field in which an admin names the user of a token or key, if there are users. */
+const ownerField = () => !isMember && login.has_users && labelled("User whose rights it has (none: it acts as root, and outlasts every user)",
+  element("input", { name: "user", value: login.token?.user ?? "", autocomplete: "off", autocapitalize: "off" }));
 
 export const tokensCard = element("section", { id: "tokens", className: "card" });
 
@@ -30,12 +38,13 @@ function createToken(title, content, use, route = "cluster/tokens") {
 
 function create() {
   const path = element("input", { name: "path", placeholder: "/", autocomplete: "off", autocapitalize: "off" });
-  const rights = choice("rights", RIGHTS, "rw");
+  const rights = choice("rights", isMember ? USERS_RIGHTS : RIGHTS, "rw");
   rights.onchange = () => { path.disabled = rights.value === "admin"; };
   createToken("Create a token", [
     labelled("Name", element("input", { name: "name", required: true, maxLength: 100, autocomplete: "off", placeholder: "Who or what will use it" })),
     labelled("Rights", rights),
-    labelled("Limit to a folder (created if missing)", path),
+    ownerField(),
+    labelled(`Limit to a folder${FOLDER_NOTE}`, path),
     labelled("Expires after", choice("ttl", LIFETIMES, "")),
   ], () => { loadTokens(); });
 }
@@ -43,8 +52,9 @@ function create() {
 function createS3Key() {
   createToken("Create an S3 key", [
     labelled("Name", element("input", { name: "name", required: true, maxLength: 100, autocomplete: "off", placeholder: "Who or what will use it" })),
-    labelled("Rights", choice("rights", { ro: RIGHTS.ro, rw: RIGHTS.rw }, "rw")),
-    labelled("Limit to a folder, such as /buckets/photos (created if missing)", element("input", { name: "path", placeholder: "/", autocomplete: "off", autocapitalize: "off" })),
+    labelled("Rights", choice("rights", USERS_RIGHTS, "rw")),
+    ownerField(),
+    labelled(`Limit to a folder, such as /buckets/photos${FOLDER_NOTE}`, element("input", { name: "path", placeholder: "/", autocomplete: "off", autocapitalize: "off" })),
     labelled("Expires after", choice("ttl", LIFETIMES, "")),
   ], () => { loadTokens(); }, "cluster/s3/keys");
 }
@@ -70,12 +80,12 @@ async function revoke(token, isLastAdmin) {
 const hasExpired = (token) => token.expires_s !== null && token.expires_s * 1000 <= Date.now();
 
 function row(token, admins) {
-  const isLastAdmin = admins.length === 1 && admins[0] === token;
+  const isLastAdmin = !login.token?.login && admins.length === 1 && admins[0] === token;
   return {
     cells: [
-      element("span", {}, token.name || "–", " ", token.id === login.token?.id && badge("You"), token.access_key && badge("S3")),
+      element("span", {}, token.name || "–", " ", token.id === login.token?.id && badge("You"), token.access_key && badge("S3"), token.login && badge("Login")),
       element("code", {}, token.access_key ?? token.id),
-      RIGHTS[token.rights] + (token.uid === null ? "" : ` as uid ${token.uid}`),
+      RIGHTS[token.rights] + (token.user && !isMember ? ` as ${token.user}` : token.uid === null ? "" : ` as uid ${token.uid}`),
       token.path,
       hasExpired(token) ? badge("Expired", "warn") : token.expires_s ? when(token.expires_s) : "Never",
       button({ id: `revoke-${token.id}`, className: "danger", onclick: () => revoke(token, isLastAdmin) }, "Revoke"),
@@ -92,7 +102,7 @@ function showFailure(failure) {
 }
 
 function list(tokens) {
-  const admins = tokens.filter((token) => token.rights === "admin" && !hasExpired(token));
+  const admins = tokens.filter((token) => token.rights === "admin" && !token.login && !hasExpired(token));
   tokens.sort((one, other) => one.created_s - other.created_s);
   return table(["Name", "Id", "Rights", "Folder", "Expires", ""], tokens.map((token) => row(token, admins)), "There are no tokens.");
 }
