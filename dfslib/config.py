@@ -329,7 +329,7 @@ def _words(value: str) -> str:
 
 
 def _scopes(value: str) -> str:
-    return " ".join(dict.fromkeys(["openid", *value.replace(",", " ").split()]))
+    return " ".join(dict.fromkeys(["openid", *_text(value).replace(",", " ").split()]))
 
 
 def _groups(value: str) -> frozenset[str]:

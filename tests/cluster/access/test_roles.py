@@ -153,6 +153,13 @@ admin  PATCH  /cluster/groups
 admin  DELETE /cluster/groups
 anyone GET    /login                    /login
 anyone POST   /login
+anyone DELETE /login
+anyone POST   /login/password
+anyone POST   /login/new-password
+anyone POST   /login/link
+anyone POST   /login/oidc/start
+anyone POST   /login/oidc
+write  POST   /login/approve
 anyone POST   /logout
 anyone GET    /healthz                  /healthz
 anyone GET    /docs

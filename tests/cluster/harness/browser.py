@@ -38,6 +38,8 @@ def begin() -> webdriver.Chrome:
     options = webdriver.ChromeOptions()
     for argument in (*QUIET, *(["--no-sandbox"] if os.geteuid() == 0 else [])):
         options.add_argument(argument)
+    passwords_stay_here = {"credentials_enable_service": False, "profile.password_manager_leak_detection": False}
+    options.add_experimental_option("prefs", passwords_stay_here)
     options.binary_location = shutil.which("chromium") or ""
     return webdriver.Chrome(options, webdriver.ChromeService(shutil.which("chromedriver")))
 
