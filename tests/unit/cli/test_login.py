@@ -15,7 +15,7 @@ import pytest
 from dfslib.cli.main import main
 from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
-from dfslib.errors import AccessDenied, NoToken, Unavailable
+from dfslib.errors import NoToken, Unavailable
 from dfslib.runtime import docker_login, logins
 from dfslib.runtime.logins import Login
 from dfslib.runtime.shown_token import token_of_file
@@ -41,7 +41,6 @@ def config(tmp_path, monkeypatch):
 def url(cluster):
     """A closed cluster with the file /f."""
     cluster.put("/f", b"content")
-    files = cluster.namenode.handler
 
     def reply(status, body):
         return Reply(status, json.dumps(body).encode(), {"Content-Type": "application/json"})
@@ -50,19 +49,17 @@ def url(cluster):
         headers = {routes.HEADER_ERROR: error.code, "Content-Type": "application/json"}
         return Reply(error.http_status, encode_error(error), headers)
 
-    def with_tokens(seen):
-        if seen.target != routes.TOKENS:
-            return files(seen)
-        is_admin = seen.headers["authorization"] == f"Bearer {ADMIN}"
-        return reply(200, {"tokens": [RECORD]}) if is_admin else refuse(AccessDenied("admins only"))
-
-    cluster.namenode.handler = with_tokens
     asking(cluster, ADMIN, LIMITED)
     guarded = cluster.namenode.handler
 
     def with_login(seen):
         if seen.target != routes.LOGIN:
             return guarded(seen)
+        if seen.method == "GET":
+            rights = {f"Bearer {ADMIN}": "admin", f"Bearer {LIMITED}": "ro"}.get(seen.headers.get("authorization"))
+            return reply(
+                200, {"status": "valid", "token": RECORD | {"rights": rights}} if rights else {"status": "unknown"}
+            )
         assert "authorization" not in seen.headers
         is_right = json.loads(seen.body)["code"] == CODE
         return reply(201, RECORD | {"token": ADMIN}) if is_right else refuse(NoToken("wrong setup code"))

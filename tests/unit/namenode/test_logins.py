@@ -153,7 +153,7 @@ def test_link_expires_and_only_one_of_two_uses_wins(run):
     async def test(world):
         link = await world.link()
         uses = (world.passwords.set_by_link(link, f"{PASSWORD} {number}") for number in range(2))
-        assert [type(one) for one in await asyncio.gather(*uses, return_exceptions=True)] == [type(ANN), AccessDenied]
+        assert [type(one) for one in await asyncio.gather(*uses, return_exceptions=True)] == [type(ANN), LimitReached]
         link = await world.link()
         world.now_s += LINK_TTL_S
         with pytest.raises(AccessDenied):

@@ -12,14 +12,14 @@ from msgspec.structs import asdict, replace
 
 from dfslib.errors import AccessDenied, InvalidArgument, NotFound
 from dfslib.namenode.access import cookies
-from dfslib.namenode.access.admission import principal_of, shown_token
+from dfslib.namenode.access.admission import not_open, principal_of, shown_token
 from dfslib.namenode.access.app import describe_login, token_body, token_name
 from dfslib.namenode.access.clients import Clients
 from dfslib.namenode.access.logins import identities, records
 from dfslib.namenode.access.logins.guesses import device_proof
 from dfslib.namenode.access.logins.links import user_of_link
 from dfslib.namenode.access.logins.passwords import Attempt, Passwords, still
-from dfslib.namenode.cluster.identity import Cluster
+from dfslib.namenode.cluster.identity import Cluster, State
 from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.runtime.audit import audit
 from dfslib.runtime.logs import event
@@ -142,6 +142,8 @@ class LoginRoutes:
 
     async def end(self, request: web.Request) -> web.Response:
         """End the caller's login. A token that is not a login stays valid, because others may use it too."""
+        if self._cluster.state is not State.OPEN:  # this path is served earlier too, for its other methods
+            raise not_open(self._cluster.state)
         login = self._clients.record_of(shown_token(request))
         if login is not None and login.is_login:
             await self._engine.transact(partial(delete_token, token_id=login.id))

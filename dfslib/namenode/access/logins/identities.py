@@ -83,6 +83,7 @@ def user_of_person(txn: Txn, person: Person, link: str, now_ns: int) -> UserReco
         if user is not None and user.id != invited.id:
             raise AccessDenied(f"your account at the provider already belongs to the user {user.name}")
         user = replace(invited, identity=person.identity, password_hash="", link_digest=b"", link_expires_s=0)
+        records.end_logins(txn, user.id)
     elif user is None:
         user = _create(txn, person, now_ns)
     records.enabled_user(txn, user.id)

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.errors import InvalidArgument, NoToken
+from dfslib.errors import InvalidArgument, LimitReached, NoToken
 from dfslib.namenode.access.logins import records
 from dfslib.namenode.access.logins.guesses import Guesser, Guesses, guesser_of
 from dfslib.namenode.access.logins.hashing import Hasher, normal_password, result_of, valid_password
@@ -86,6 +86,7 @@ class Passwords:
         self._key = chance.randbytes(32)
         self._right = _Recent()
         self._wrong = _Recent()
+        self._changing: set[int] = set()
         self._running: dict[bytes, asyncio.Task[bool]] = {}
 
     async def check(self, attempt: Attempt) -> UserRecord:
@@ -124,7 +125,7 @@ class Passwords:
         if password == normal_password(old.password):
             raise InvalidArgument("the new password is the same as the old one")
         user = await self.check(old)
-        hashed = await result_of(self._hasher.hash(password))
+        hashed = await self._hash(user, password)
         return await self._engine.transact(lambda txn: _store(txn, still(txn, user), hashed, keeps_login))
 
     async def set_by_link(self, link: str, new: str) -> UserRecord:
@@ -133,9 +134,18 @@ class Passwords:
         def find(txn: ReadTxn) -> UserRecord:
             return user_of_link(txn, link, self._clock.wall_ns())
 
-        password = valid_password(new, self._engine.read(find).name)
-        hashed = await result_of(self._hasher.hash(password))
+        user = self._engine.read(find)
+        hashed = await self._hash(user, valid_password(new, user.name))
         return await self._engine.transact(lambda txn: _store(txn, find(txn), hashed))
+
+    async def _hash(self, user: UserRecord, password: str) -> str:
+        """Hash a new password. A user gets one place in the queue, so that nobody can fill it."""
+        if user.id in self._changing:
+            raise LimitReached("this password is being changed already: try again in a moment")
+        task = self._hasher.hash(password)
+        self._changing.add(user.id)
+        task.add_done_callback(lambda _: self._changing.remove(user.id))
+        return await result_of(task)
 
     def _question(self, attempt: Attempt, txn: ReadTxn) -> _Question:
         user = users.find_user_by_name(txn, attempt.name)
