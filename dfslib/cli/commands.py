@@ -69,7 +69,7 @@ COMMANDS: Final = (
     Listed("cat", "write files to standard output"),
     Listed("rm", "remove files, and directories with -r"),
     Listed("undelete", "restore deleted files or older versions"),
-    Listed("history", "list the versions of a file"),
+    Listed("history", "list the versions of a file or directory, and who replaced or deleted them"),
     Listed("snapshot", "create, list, compare and roll back snapshots"),
     Listed("mv", "move or rename files, within DFS or to and from local disks"),
     Listed("cp", "copy files, within DFS (no data is transferred) or to and from local disks"),

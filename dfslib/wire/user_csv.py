@@ -22,6 +22,7 @@ _ALIASES: Final = {
     "username": "name", "user": "name", "login": "name", "group": "groups", "dir": "directories",
     "dirs": "directories", "directory": "directories",
 }  # fmt: skip
+_TOTALS: Final = frozenset({"total", "totals", "subtotal", "sum"})
 _BARE_QUOTA_MIN: Final = 1 << 20
 """A smaller number without a unit is surely not meant as bytes."""
 
@@ -140,4 +141,8 @@ def _user(columns: list[str], cells: list[str]) -> NewUserRequest:
         raise ValueError("the name is missing")
     if _column(fields["name"]) == "name" and [_column(cell) for cell in cells] == columns:
         raise ValueError("the header is repeated: remove this line")
+    if fields["name"].lower() in _TOTALS:
+        raise ValueError(f"{fields['name']!r} looks like a row of totals: remove it, or use `dfs user add`")
+    if "\n" in fields.get("home", ""):
+        raise ValueError("the home has a line break: check the quotes")
     return NewUserRequest(**fields)

@@ -49,6 +49,8 @@ def test_directories_are_split_only_before_a_slash():
         (b"name,groups\nann,design,sales\n", "line 2: 'sales' is in no column"),
         (b"name;uid\nann;1.000\n", "line 2: the uid '1.000'"),
         (b"name,quota\nann,50\n", "line 2: the quota '50' must be a size with a unit"),
+        (b"name,uid\nann,1000\nTotal,1000\n", "line 3: 'Total' looks like a row of totals"),
+        (b'name,home\nann,"/home/ann\nbob,/home/bob\n', "line 2: the home has a line break"),
         (b"name,role\nann,boss\n", "line 2: the role"),
         (b"name\nann\nName\nbob\n", "line 3: the header is repeated"),
     ],
