@@ -7,8 +7,13 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+import requests
+
 from tests.cluster.harness.admin_token import administering
+from tests.cluster.harness.exporter import Exporter
+from tests.cluster.harness.plain_http import address_of
 from tests.cluster.harness.real_cluster import MakeCluster, wait_until
+from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount
 
 DATA = os.urandom(300_000)
@@ -68,3 +73,35 @@ def test_a_mount_loses_and_gains_directories_with_its_user(
         dfs.enable_user("ann")
         wait_until(lambda: not fails(os.pread, own, 10, 0), "the open file works again")
         assert os.pread(own, 10, 0) == b"one two"
+
+
+def test_an_export_follows_the_rights_of_a_mounts_user(
+    make_cluster: MakeCluster, make_mount: MakeMount, tmp_path: Path
+) -> None:
+    cluster = make_cluster(1)
+    exporter = Exporter(cluster, "/machines/nas")
+    with ExitStack() as stack:
+        exporter.start()
+        stack.callback(exporter.stop)
+        (exporter.root / "file").write_bytes(DATA)
+        dfs = stack.enter_context(administering(cluster))
+        dfs.add_user("ann", directories=["/machines"])
+        (tmp_path / "token").write_text(dfs.create_token(user="ann").token)
+        path = make_mount(cluster.url, "-o", f"token_file={tmp_path}/token").path / "machines/nas/file"
+        held = stack.enter_context(path.open("rb", buffering=0)).fileno()
+
+        def signed_url() -> str:
+            token = (tmp_path / "token").read_text()
+            return address_of(cluster.url, "/fs/machines/nas/file", Authorization=f"Bearer {token}")
+
+        def is_refused(url: str) -> bool:
+            return requests.get(url, timeout=DEADLINE_S).status_code == 403
+
+        old = signed_url()
+        assert (os.pread(held, 10, 0), is_refused(old)) == (DATA[:10], False)
+        dfs.set_user("ann", add_directories=["/other"])
+        wait_until(lambda: is_refused(old), "a URL ends with the rights that it was signed for")
+        assert (path.read_bytes(), is_refused(signed_url())) == (DATA, False)
+        dfs.set_user("ann", remove_directories=["/machines"])
+        wait_until(lambda: fails(os.pread, held, 10, 0), "the open file is refused")
+        assert fails(path.read_bytes)

@@ -11,6 +11,7 @@ import pytest
 import requests
 
 from dfs import HttpNameNode
+from dfslib.client.retrying import Timing
 from dfslib.security.access_tokens import READ_LASTS_S
 from tests.cluster.harness.admin_token import make_admin
 from tests.cluster.harness.plain_http import address_of, call
@@ -195,3 +196,25 @@ def test_a_signed_url_lasts_five_minutes_at_most(cluster: Cluster, admin: str, a
     end_s = int(url.partition("pass=")[2].partition(".")[0], 16) * 60
     assert READ_LASTS_S - DEADLINE_S < end_s - time.time() <= 300
     assert requests.get(url, timeout=DEADLINE_S).content == b"data"
+
+
+def test_an_open_file_gets_a_new_url_with_the_current_rights(cluster: Cluster, dfs: HttpNameNode, ann: Member) -> None:
+    data, ahead_s = os.urandom(3 << 20), 0
+    dfs.write_bytes(f"{ann.team}/large", data)
+    timing = Timing(clock=lambda: time.monotonic() + ahead_s)
+    with (
+        HttpNameNode(cluster.url, token=ann.token, timing=timing) as client,
+        client.open(f"{ann.team}/large", "rb") as file,
+    ):
+
+        def read_at(offset: int) -> bytes:
+            file.seek(offset)
+            return file.read(10)
+
+        assert read_at(2 << 20) == data[2 << 20 :][:10]
+        ahead_s += READ_LASTS_S
+        assert read_at(1 << 20) == data[1 << 20 :][:10]
+        dfs.set_user(ann.name, groups=[])
+        ahead_s += READ_LASTS_S
+        with pytest.raises(PermissionError):
+            read_at(0)
