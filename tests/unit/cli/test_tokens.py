@@ -88,6 +88,7 @@ def test_ls(run: Run, asked: Asked) -> None:
             "gid": None,
             "groups": [],
             "access_key": None,
+            "user": None,
         }
     ]
 
