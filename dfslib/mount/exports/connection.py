@@ -14,7 +14,7 @@ from random import Random
 from typing import Final
 
 import aiohttp
-from aiohttp import WSMsgType
+from aiohttp import WSCloseCode, WSMsgType
 
 from dfslib.errors import DfsError, ExporterAway, LockLost, from_code
 from dfslib.model import InodeId
@@ -54,6 +54,7 @@ class ExporterConnection:
         clock: Clock,
         when_lost: Callable[[set[InodeId]], None],
         when_changed: Callable[[wire.Changed], None],
+        when_revoked: Callable[[], None] = lambda: None,
     ) -> None:
         """Create the connection without opening it.
 
@@ -61,6 +62,7 @@ class ExporterConnection:
         - `when_lost` receives the inodes whose locks were lost.
         - `when_changed` receives the exporter's change notifications, and one for everything when the connection
           closes.
+        - `when_revoked` is called if the exporter closes it because the token has ended or its rights have changed.
         """
         self._loop = asyncio.get_running_loop()
         self._address = address
@@ -70,6 +72,7 @@ class ExporterConnection:
         self._monotonic_s = clock.monotonic_s
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._when_changed = when_changed
+        self._when_revoked = when_revoked
         self._waiting: dict[int, tuple[float, _Ended]] = {}
         """The deadline and callback of each pending request, oldest first."""
         self._timer: asyncio.TimerHandle | None = None
@@ -209,6 +212,8 @@ class ExporterConnection:
             while (message := await socket.receive()).type is WSMsgType.BINARY:
                 for said in wire.decode_said(message.data):
                     self._take(said)
+            if message.type is WSMsgType.CLOSE and message.data == WSCloseCode.POLICY_VIOLATION:
+                self._when_revoked()
         except UNDECODABLE as error:
             reason = f"cannot decode its reply: {error}"
         finally:

@@ -151,11 +151,19 @@ class ExportedFiles:
                 self._clock,
                 partial(self._lose, root),
                 partial(self._changed, root),
+                partial(self._drop_contents, root),
             )
         return connection
 
     def _changed(self, root: InodeId, changed: wire.Changed) -> None:
         self._name_cache.changed(root, changed.directory, changed.names)
+
+    def _drop_contents(self, root: InodeId) -> None:
+        """Drop the cached data of an export's open files, so that the next read needs the exporter's permission."""
+        files = [file for file in self._files if file.place.root == root]
+        for file in files:
+            file.reading.forget()
+        self._tasks.spawn(self._kernel.drop_pages({file.place.ino for file in files}), "pages of exports")
 
     async def _ask(
         self,

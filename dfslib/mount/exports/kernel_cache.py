@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dfslib.model import Attr, InodeId
@@ -39,6 +39,10 @@ class ExportedKernelCache:
         known = [dropped for dropped in names if self.knows(dropped.ino)]
         if known and self._notifier is not None:
             self._tasks.spawn(_expire_twice(self._notifier, known), "names of exports")
+
+    async def drop_pages(self, inodes: Iterable[InodeId]) -> None:
+        if self._notifier is not None:
+            await asyncio.gather(*map(self._notifier.invalidate_inode, inodes))
 
     async def before_open(self, place: ExportedInode, attr: Attr, truncations: int) -> None:
         """Update the kernel's attributes before an open, so that reads do not stop at an older version's size.
