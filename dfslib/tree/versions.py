@@ -140,10 +140,11 @@ def find(txn: ReadTxn, version_id: InodeId) -> Version | None:
     return decode(data)
 
 
-def scan_name(txn: ReadTxn, parent: InodeId, name: bytes) -> Iterator[Version]:
-    """Yield the versions of one name, newest first."""
+def scan_name(txn: ReadTxn, parent: InodeId, name: bytes, before_ns: int | None = None) -> Iterator[Version]:
+    """Yield the versions of one name, newest first, or only those that are older than `before_ns`."""
     prefix = keys.versions_of(parent, name)
-    for _, data in txn.scan(prefix, prefix[:-1] + b"\1"):
+    start = prefix if before_ns is None else keys.version(parent, name, before_ns) + b"\0"
+    for _, data in txn.scan(start, prefix[:-1] + b"\1"):
         yield decode(data)
 
 

@@ -333,6 +333,20 @@ def test_a_purge_removes_versions_under_all_names(dfs, top):
     assert not dfs.fsck().problems
 
 
+def test_versions_are_found_through_any_number_of_removed_directories(dfs, top, cluster):
+    with running_gateway(cluster) as gateway:
+        bucket = Bucket.create(gateway, dfs.create_s3_key())
+        for number in range(1100):  # each delete removes the prefix
+            bucket.put(f"inbox/{number}", b"%d" % number)
+            bucket.delete_object(Key=f"inbox/{number}")
+    inbox = f"{bucket.path}/inbox"
+    dfs.undelete(f"{inbox}/0")
+    assert (dfs.cat(f"{inbox}/0"), len(deleted(dfs, inbox))) == (b"0", 1099)
+    secret = dfs.history(f"{inbox}/1").versions[0].source
+    assert (dfs.purge(f"{inbox}/1"), dfs.exists(secret)) == (1, False)
+    assert (dfs.purge(inbox), deleted(dfs, inbox)) == (1099, [])
+
+
 def test_commands_show_when_and_by_whom(dfs, top, command):
     put(dfs, f"{top}/d/f", b"12345")
     command("put", "--text", "new", f"{top}/d/f")

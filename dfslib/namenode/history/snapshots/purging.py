@@ -16,7 +16,7 @@ from dfslib.namenode.history.snapshots.locating import live_directories
 from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.past import Past
 from dfslib.namenode.history.snapshots.rows import Row, Versions
-from dfslib.namenode.history.snapshots.version_search import routes_to
+from dfslib.namenode.history.snapshots.version_search import RouteSearch
 from dfslib.tree import keys, records
 from dfslib.tree import versions as kept
 from dfslib.tree.lookup import is_within
@@ -66,8 +66,7 @@ class Search:
         self._waiting: list[_Directory] = []
         self._with_versions: list[tuple[InodeId, bytes | None]] = []
         """Directories whose versions after a name are still to be purged. None stands for the directory's own."""
-        for route in routes_to(txn, names):
-            self._add_version(route[-1])
+        self._routes = RouteSearch(txn, names)
         found: dict[_Entry, set[int]] = {}
         for generation, entry in _entries_at(txn, names):
             found.setdefault(entry, set()).add(generation)
@@ -76,14 +75,17 @@ class Search:
 
     @property
     def is_done(self) -> bool:
-        return not self._files and not self._waiting and not self._with_versions
+        return not self._files and not self._waiting and not self._with_versions and self._routes.is_done
 
     def step(self, txn: ReadTxn) -> list[File]:
         """Return the next files, possibly none. A file with several names is returned for each."""
         if not self._files and self._waiting:
             self._list_some(txn, self._waiting.pop())
-        elif not self._files:
+        elif not self._files and self._with_versions:
             self._list_versions(txn, *self._with_versions.pop())
+        elif not self._files:
+            for route in self._routes.step(txn):
+                self._add_version(route[-1])
         files, self._files = self._files[:_STEP], self._files[_STEP:]
         return files
 

@@ -18,8 +18,6 @@ from dfslib.tree import keys, records, versions
 from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 from dfslib.tree.versions import Reason, Version
 
-ROUTES_MAX: Final = 1000
-"""The most versions that are found at one path. The newest are preferred."""
 _STEP: Final = 500
 """Names per step: a few milliseconds of the event loop."""
 _PARENTS_MAX: Final = 2000
@@ -29,16 +27,62 @@ Route = tuple[Version, ...]
 """A version, preceded by the removed directories through which a path leads to it."""
 
 
-def routes_to(txn: ReadTxn, names: Sequence[bytes]) -> list[Route]:
-    """Return the versions at a path, newest first. Raises as `live_directories`."""
-    live, found = live_directories(txn, names), list[Route]()
-    for depth, name in enumerate(names):
-        parents = [(route[-1].id, route) for route in found if route[-1].attr.is_dir]
-        if depth < len(live):
-            parents.append((live[depth].ino, ()))
-        found = [(*route, one) for parent, route in parents for one in versions.scan_name(txn, parent, name)]
-        found = sorted(found, key=lambda route: -route[-1].time_ns)[:ROUTES_MAX]
-    return found
+class _Place(NamedTuple):
+    """A directory at this depth of a path, in which the versions before `before_ns` are still to be read."""
+
+    depth: int
+    ino: InodeId
+    route: Route = ()
+    before_ns: int | None = None
+
+
+class RouteSearch:
+    """Finds all versions at a path, in no particular order. Raises as `live_directories`.
+
+    S3 removes a prefix whenever it becomes empty, so a path can lead through any number of removed directories.
+    """
+
+    def __init__(self, txn: ReadTxn, names: Sequence[bytes]) -> None:
+        self._names = names
+        self._waiting = [_Place(depth, one.ino) for depth, one in enumerate(live_directories(txn, names)[: len(names)])]
+
+    @property
+    def is_done(self) -> bool:
+        return not self._waiting
+
+    def step(self, txn: ReadTxn) -> list[Route]:
+        """Return the next routes, possibly none."""
+        found: list[Route] = []
+        left = _STEP
+        while self._waiting and left > 0:
+            depth, ino, route, before_ns = place = self._waiting.pop()
+            some = list(islice(versions.scan_name(txn, ino, self._names[depth], before_ns), left))
+            if len(some) == left:
+                self._waiting.append(place._replace(before_ns=some[-1].time_ns))
+            if depth == len(self._names) - 1:
+                found += [(*route, one) for one in some]
+            else:
+                self._waiting += [_Place(depth + 1, one.id, (*route, one)) for one in some if one.attr.is_dir]
+            left -= 1 + len(some)
+        return found
+
+
+def route_through(txn: ReadTxn, names: Sequence[bytes], version_id: InodeId) -> Route | None:
+    """Return the route to a path that ends with this version, or passes it and then takes the newest ones, or None."""
+    depths = {one.ino: depth for depth, one in enumerate(live_directories(txn, names))}
+    route: list[Version] = []
+    while not route or route[0].parent not in depths:
+        if len(route) == len(names) or (above := versions.find(txn, route[0].parent if route else version_id)) is None:
+            return None
+        route.insert(0, above)
+    names = names[depths[route[0].parent] :]
+    if [one.name for one in route] != list(names[: len(route)]):
+        return None
+    for name in names[len(route) :]:
+        if (below := next(versions.scan_name(txn, route[-1].id, name), None)) is None:
+            return None
+        route.append(below)
+    return tuple(route)
 
 
 def is_settled_around(txn: ReadTxn, names: Sequence[bytes]) -> bool:

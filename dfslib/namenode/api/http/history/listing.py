@@ -9,12 +9,12 @@ from typing import Final, Literal, NamedTuple
 
 from dfslib.errors import NotADirectory, NotFound
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.namenode.api.http.history.versions import Version, Versions, latest, newest_first
+from dfslib.namenode.api.http.history.versions import ROUTES_MAX, Version, Versions, latest, newest_first
 from dfslib.namenode.history.snapshots import table
 from dfslib.namenode.history.snapshots.differences import DeletionSearch, RelativePath, Window
 from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.namenode.history.snapshots.tree_size import TreeSize
-from dfslib.namenode.history.snapshots.version_search import ROUTES_MAX, VersionSearch, routes_to
+from dfslib.namenode.history.snapshots.version_search import VersionSearch
 from dfslib.namenode.operations.by_path.paths import ClientPath
 from dfslib.security.modes import LIST, require
 from dfslib.tree import users
@@ -79,7 +79,7 @@ class Listing:
             of_snapshots = await self._deleted_from_snapshots(top.ino, window, batch)
             paths = sorted(of_versions.keys() | of_snapshots.keys())[:batch]
             for count, path in enumerate(paths):
-                item = self._newest(path, of_versions.get(path), of_snapshots.get(path, ()))
+                item = await self._newest(path, of_versions.get(path), of_snapshots.get(path, ()))
                 if item is not None and len(items) == limit:
                     return await self._bodies(items), last
                 if item is not None:
@@ -91,12 +91,11 @@ class Listing:
                 return await self._bodies(items), None
             after = paths[-1]
 
-    def _newest(self, path: RelativePath, version: Version | None, snapshots: Sequence[Snapshot]) -> _Item | None:
+    async def _newest(self, path: RelativePath, version: Version | None, snapshots: Sequence[Snapshot]) -> _Item | None:
         """Return the row for a deleted path: what a restore without a source would choose."""
         found = [] if version is None else [version]
         if version is None or not version.has_data:
-            routes = self._engine.read(partial(routes_to, names=[*self._versions.names, *path]))
-            found = list(filter(None, self._versions.show(routes[:_STEP])))
+            found = list(filter(None, self._versions.show(await self._versions.routes(path, _STEP))))
         each = filter(None, (self._versions.find_permitted(one, path) for one in reversed(snapshots)))
         if (in_snapshot := next((one for one in each if one.has_data), None)) is not None:
             found = newest_first([in_snapshot, *found])
@@ -109,12 +108,9 @@ class Listing:
 
     async def _deleted_versions(self, top: InodeId, after: RelativePath, limit: int) -> dict[RelativePath, Version]:
         """Return the first `limit` deleted paths that have a version for the client, each with the newest."""
-
-        def begin(txn: ReadTxn) -> VersionSearch:
-            removed = [route[-1].id for route in routes_to(txn, self._versions.names) if route[-1].attr.is_dir]
-            return VersionSearch(txn, top, removed, self._user, after)
-
-        search, found = self._engine.read(begin), dict[RelativePath, Version]()
+        removed = [route[-1].id for route in await self._versions.routes(limit=None) if route[-1].attr.is_dir]
+        search = self._engine.read(lambda txn: VersionSearch(txn, top, removed, self._user, after))
+        found: dict[RelativePath, Version] = {}
         while not search.is_done and len(found) < limit:
             some = self._engine.read(search.step)
             for (path, old), newest in zip(

@@ -14,7 +14,7 @@ from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.namenode.history.snapshots import numbers, table
 from dfslib.namenode.history.snapshots.locating import Locator, live_directories
 from dfslib.namenode.history.snapshots.table import Snapshot
-from dfslib.namenode.history.snapshots.version_search import ROUTES_MAX, Route, is_settled_around, routes_to
+from dfslib.namenode.history.snapshots.version_search import Route, RouteSearch, is_settled_around, route_through
 from dfslib.namenode.history.snapshots.version_view import id_in, label_of, number_of
 from dfslib.namenode.history.snapshots.view import SnapshotView, is_evicted
 from dfslib.namenode.operations.by_path.paths import ClientPath
@@ -25,6 +25,8 @@ from dfslib.tree.operations.places import ByPath, unfollowed
 from dfslib.tree.operations.targets import RequestPath
 from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
 
+ROUTES_MAX: Final = 1000
+"""The most versions of one path that are listed. The newest are preferred."""
 _ABSENT: Final = (NotFound, NotADirectory, TooManySymlinks)
 _STEP: Final = 100
 """Versions that are looked up before other requests get a turn."""
@@ -180,11 +182,21 @@ class Versions:
     async def timeline(self) -> list[Version]:
         """Return all that the client may see of the path in snapshots and among the kept versions, newest first."""
         found = await self.all()
-        routes = self._engine.read(partial(routes_to, names=self.names))
+        routes = await self.routes()
         for start in range(0, len(routes), _STEP):
             found += filter(None, self.show(routes[start : start + _STEP]))
             await asyncio.sleep(0)
         return newest_first(found)[:ROUTES_MAX]
+
+    async def routes(self, below: Sequence[bytes] = (), limit: int | None = ROUTES_MAX) -> list[Route]:
+        """Return the newest kept versions of the path, or of the one `below` it, newest first."""
+        search, found = self._engine.read(partial(RouteSearch, names=[*self.names, *below])), list[Route]()
+        while not search.is_done:
+            found += self._engine.read(search.step)
+            if search.is_done or limit is not None:
+                found = sorted(found, key=lambda route: -route[-1].time_ns)[:limit]
+            await asyncio.sleep(0)
+        return found
 
     def show(self, routes: Sequence[Route]) -> list[Version | None]:
         """Return an entry for each kept version, or None if it is gone or the client may not reach it."""
@@ -209,9 +221,9 @@ class Versions:
         """Return the entry in the snapshot NAME or NAME@ID, or in the kept version @ID. Raises NotFound."""
         if (version_id := id_in(label)) is None:
             return self.get(self.snapshot(label))
-        for route in self._engine.read(partial(routes_to, names=self.names)):
-            depth = next((index + 1 for index, one in enumerate(route) if one.id == version_id), 0)
-            if depth and (top := self.show([route[:depth]])[0]) is not None:
+        if (route := self._engine.read(partial(route_through, names=self.names, version_id=version_id))) is not None:
+            depth = [one.id for one in route].index(version_id) + 1
+            if (top := self.show([route[:depth]])[0]) is not None:
                 place = by_names([*top.place.target.path.names, *(one.name for one in route[depth:])])
                 with suppress(*_ABSENT):
                     attr = self._path.look(FindUsable(place))
