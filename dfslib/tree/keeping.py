@@ -218,7 +218,7 @@ class Reaping:
         txn, top = self._txn, self._version
         if top is not None:
             entry = replace(top, id=attr.ino, name=name, reason=Reason.DELETED, attr=attr, xattrs=())
-            _add(txn, replace(entry, ancestors=_inside(top)), is_thinned=True)
+            _add(txn, replace(entry, ancestors=_inside(top), heir=_NO_HEIR), is_thinned=True)
             if attr.is_dir:
                 records.put_state(txn, keys.reaped(attr.ino))
         elif self._heir and attr.is_dir:

@@ -29,6 +29,7 @@ NO_DATA: Final = 255
 """The rank of a version that holds no bytes, so that dropping it would free none."""
 STEP_MAX_NS: Final = 2 * 3600 * 10**9
 """A larger step of the wall clock is a jump or an outage, and adds only this much to the ages of versions."""
+_NONE: Final = InodeId(0)
 
 
 class Reason(enum.IntEnum):
@@ -82,6 +83,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `is_recursive` is set if it was removed by a recursive delete of a directory that was not empty.
     `is_evicted` is set if the file's data was deleted to free space. The version stays, so that a restore can name it.
     `quota` is set for the directory of a project.
+    `heir` is the copy of its directory, if that has been moved across the border of a project.
     """
 
     id: InodeId
@@ -97,10 +99,11 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_recursive: bool = False
     is_evicted: bool = False
     quota: Limits | None = None
+    heir: InodeId = _NONE
 
     @property
     def parent(self) -> InodeId:
-        return self.ancestors[-1].ino
+        return self.heir or self.ancestors[-1].ino
 
     @property
     def path(self) -> bytes:
@@ -295,8 +298,7 @@ def clear_abandoned(txn: Txn, limit: int) -> int:
         for version in islice(scan_directory(txn, InodeId(number)), limit - done):
             if heir:
                 txn.delete(keys.version(version.parent, version.name, version.time_ns))
-                *above, parent = version.ancestors
-                add(txn, replace(version, ancestors=(*above, replace(parent, ino=InodeId(heir)))))
+                add(txn, replace(version, heir=InodeId(heir)))
             else:
                 drop(txn, version)
             done += 1

@@ -11,7 +11,7 @@ import pytest
 
 from dfslib.cli.main import main
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.harness.real_cluster import Cluster
+from tests.cluster.harness.real_cluster import Cluster, wait_until
 from tests.cluster.harness.s3_gateway import Bucket, running_gateway
 from tests.cluster.harness.webdav_gateway import Dav, running_webdav
 from tests.cluster.history.test_history_api import Client
@@ -315,6 +315,17 @@ def test_a_restore_obeys_the_quota_and_brings_a_project_back(dfs, top):
     assert ([one.name for one in dfs.ls(project)], dfs.project_of(project).max_bytes) == (["new"], 3 << 20)
 
 
+def test_a_removed_tree_stays_whole_when_its_parent_moves_to_another_project(dfs, top):
+    dfs.mkdir_project(project := f"{top}/p")
+    put(dfs, f"{top}/moved/removed/sub/f")
+    dfs.rm(f"{top}/moved/removed", recursive=True)
+    assert deleted(dfs, top) == ["moved/removed"]
+    dfs.rename(f"{top}/moved", f"{project}/moved")
+    wait_until(lambda: deleted(dfs, project) == ["moved/removed"], "the versions have passed to the copy")
+    dfs.undelete(f"{project}/moved/removed")
+    assert dfs.cat(f"{project}/moved/removed/sub/f") == b"data"
+
+
 def test_a_purge_removes_versions_under_all_names(dfs, top):
     for name in ("secret", "d/sub/f", "other"):
         put(dfs, f"{top}/{name}", b"one")
@@ -333,6 +344,7 @@ def test_a_purge_removes_versions_under_all_names(dfs, top):
     assert not dfs.fsck().problems
 
 
+@pytest.mark.slow
 def test_versions_are_found_through_any_number_of_removed_directories(dfs, top, cluster):
     with running_gateway(cluster) as gateway:
         bucket = Bucket.create(gateway, dfs.create_s3_key())
