@@ -17,6 +17,7 @@ from dfslib.cli.quoting import on_one_line
 from dfslib.cli.sizes import counted, human
 from dfslib.cli.status import format_time
 from dfslib.cli.tables import align
+from dfslib.wire.snapshots import LOST_DATA
 
 if TYPE_CHECKING:
     from dfslib.client.results import NewSnapshot, Restored
@@ -157,7 +158,7 @@ def _rollback(args: argparse.Namespace, invocation: Invocation) -> None:
 def report_missing(done: Restored, invocation: Invocation) -> None:
     """Name each file whose data the snapshot has lost, and make the command fail."""
     for path in done.missing:
-        invocation.report(OSError(errno.EIO, "not restored: its data was deleted from history to free space", path))
+        invocation.report(OSError(errno.EIO, f"not restored: {LOST_DATA}", path))
 
 
 def report_rollback(done: Restored, args: argparse.Namespace, invocation: Invocation) -> None:

@@ -10,7 +10,7 @@ directories above it, so nothing is kept in a directory whose path is too long f
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from itertools import islice
 from typing import Final
@@ -28,6 +28,8 @@ TEMPORARY_NS: Final = 10 * 10**9
 """A file that is removed on a mount at a younger age is a temporary file, and is not kept."""
 LATEST: Final = 20
 """A name keeps this many of its latest versions, and the oldest of each day (UTC)."""
+_TRUNCATED_NAMES_MAX: Final = 16
+"""A truncation does not say which hard link was used, so it is recorded under up to this many."""
 _DAY_NS: Final = 24 * 3600 * 10**9
 _NO_HEIR: Final = InodeId(0)
 
@@ -106,9 +108,9 @@ def truncate(txn: Txn, ino: InodeId, size: int, now_ns: int, uid: int | None = N
         file = records.get_attr(txn, ino)
         is_temporary = keeper.is_mount and -TEMPORARY_NS < now_ns - file.btime_ns < TEMPORARY_NS
         if file.type is FileType.FILE and file.size and not (is_temporary and file.ctime_ns == file.mtime_ns):
-            place = next(records.scan_names(keeper.txn, ino), None)
-            if place is not None and (not is_temporary or _has_replaced(keeper.txn, *place, file)):
-                _keep(keeper, *place, file, Removal(Reason.TRUNCATED, uid))
+            places = list(islice(records.scan_names(keeper.txn, ino), min(file.nlink, _TRUNCATED_NAMES_MAX)))
+            if places and (not is_temporary or _has_replaced(keeper.txn, *places[0], file)):
+                _keep_content(keeper, places, file, Removal(Reason.TRUNCATED, uid))
     return content.truncate(txn, ino, size, now_ns)
 
 
@@ -121,18 +123,34 @@ def _has_replaced(txn: ReadTxn, parent: InodeId, name: bytes, file: Attr) -> boo
 def _keep(
     keeper: Keeper, parent: InodeId, name: bytes, attr: Attr, how: Removal, *, is_recursive: bool = False
 ) -> bool:
-    """Make a version, unless versions are off or the directory has no path. Return whether it was made."""
+    """Make a version, and return whether it was made."""
+    if (made := _draft(keeper, parent, name, attr, how, is_recursive)) is not None:
+        _add(keeper.txn, made, how.is_thinned)
+    return made is not None
+
+
+def _keep_content(keeper: Keeper, places: Sequence[tuple[InodeId, bytes]], file: Attr, how: Removal) -> None:
+    """Keep a copy of a file under its first name. The versions of its other names are hard links to that."""
+    copy = None
+    for made in filter(None, (_draft(keeper, *place, file, how, False) for place in places)):
+        if copy is None:
+            copy = _sealed_copy(keeper.txn, file, made.parent)
+            _add(keeper.txn, replace(made, id=copy.ino, attr=copy, truncated=file.ino), is_thinned=True)
+        else:
+            _add(keeper.txn, replace(made, attr=replace(copy, nlink=file.nlink)), is_thinned=True)
+
+
+def _draft(
+    keeper: Keeper, parent: InodeId, name: bytes, attr: Attr, how: Removal, is_recursive: bool
+) -> Version | None:
+    """Return a version for `_add`, or None if versions are off or the directory has no path."""
     txn = keeper.txn
     if keeper.stamp is None and keeper.is_on(txn):
         keeper.stamp = versions.age_clock(txn, keeper.now_ns)
     if (stamp := keeper.stamp) is None or (ancestors := _ancestors(keeper, parent)) is None:
-        return False
+        return None
     author = keeper.author if how.uid is None else replace(keeper.author, uid=how.uid)
-    if how.reason is Reason.TRUNCATED:
-        attr = _sealed_copy(txn, attr, parent)
-    made = Version(attr.ino, name, keeper.now_ns, how.reason, author, attr, ancestors, 0, stamp, (), is_recursive)
-    _add(txn, made, how.is_thinned)
-    return True
+    return Version(attr.ino, name, keeper.now_ns, how.reason, author, attr, ancestors, 0, stamp, (), is_recursive)
 
 
 def _add(txn: Txn, version: Version, is_thinned: bool) -> None:
@@ -152,7 +170,9 @@ def _add(txn: Txn, version: Version, is_thinned: bool) -> None:
     else:
         version = replace(version, time_ns=time_ns, rank=(max(0, time_ns - born_ns) // 10**9).bit_length())
     if attr.nlink > 1 and attr.type is not FileType.DIRECTORY:
-        version = replace(version, id=records.next_inode(txn), rank=versions.NO_DATA)
+        link = replace(attr, ino=records.next_inode(txn))
+        xattrs = tuple(carry_description(dict(_scan_xattrs(txn, attr.ino)), attr, link).items())
+        version = replace(version, id=link.ino, rank=versions.NO_DATA, xattrs=xattrs)
     versions.add(txn, version)
     if len(earlier) > LATEST:
         (key, data), (older_key, _) = earlier[-2:]

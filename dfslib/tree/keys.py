@@ -79,7 +79,7 @@ have entries.
 | `Kv` parent name 0 time | Version   | a former entry (versions.py); the time is inverted, so the newest is first |
 | `Ki` id             | `Kv` key        | one for each version |
 | `Kr` project rank stamp id | (empty)  | one for each version, in the order in which they give way and expire |
-| `Kl` ino id         | (empty)         | one for each version of a hard link, whose id is not its inode's number |
+| `Kl` ino id         | (empty)         | one for each version of a hard link or a truncation, under its file |
 | `Kh` project        | Held            | sums over the project's sealed files; absent if there are none |
 | `Kt` ino            | 0 or inode      | a detached directory whose entries become versions, or the copy it moved to |
 | `Ka` ino            | 0 or inode      | a removed directory whose versions are being dropped, or passed to that copy |
@@ -227,7 +227,7 @@ PURGED: Final = b"shp"
 VERSIONS: Final = b"Kv"
 VERSION_IDS: Final = b"Ki"
 RANKED: Final = b"Kr"
-REMOVED_LINKS: Final = b"Kl"
+DEPENDENTS: Final = b"Kl"
 HELD: Final = b"Kh"
 REAPED: Final = b"Kt"
 ABANDONED: Final = b"Ka"
@@ -275,8 +275,8 @@ versions_in: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, VERSIONS)
 version_id: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, VERSION_IDS)
 ranked: Final[Callable[[InodeId, int, int, InodeId], bytes]] = partial(_RANKED.pack, RANKED)
 ranked_group: Final[Callable[[InodeId, int], bytes]] = partial(_RANKED_GROUP.pack, RANKED)
-removed_link: Final[Callable[[InodeId, InodeId], bytes]] = partial(_STATE2.pack, REMOVED_LINKS)
-removed_links: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, REMOVED_LINKS)
+dependent: Final[Callable[[InodeId, InodeId], bytes]] = partial(_STATE2.pack, DEPENDENTS)
+dependents: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, DEPENDENTS)
 held: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, HELD)
 reaped: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, REAPED)
 abandoned: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, ABANDONED)

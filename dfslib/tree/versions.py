@@ -5,7 +5,7 @@ former entries are the versions under its inode number, whether they were remove
 
 Only a regular file keeps its inode. It is an orphan for as long as it is open, and is then *sealed* instead of freed:
 it gets a `parent`, counts towards neither a quota nor the totals, and no client can use its number. Of any other inode,
-the record has all that remains. A removed hard link keeps nothing, and is valid while the file has the same content.
+the record has all that remains. A removed hard link keeps no data, and can be read until the file is changed or freed.
 
 This module stores and finds versions. keeping.py decides which are made.
 """
@@ -79,11 +79,12 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `ancestors` leads from the root to the parent.
     `rank` is the bit length of the seconds for which the content had lived, or NO_DATA.
     `stamp` is `age_clock` at that time.
-    `xattrs` are the extended attributes of an inode that is not a regular file.
+    `xattrs` are its extended attributes, if it does not own the inode.
     `is_recursive` is set if it was removed by a recursive delete of a directory that was not empty.
     `is_evicted` is set if the file's data was deleted to free space. The version stays, so that a restore can name it.
     `quota` is set for the directory of a project.
     `heir` is the copy of its directory, if that has been moved across the border of a project.
+    `truncated` is the file from which its inode has taken over the content.
     """
 
     id: InodeId
@@ -100,6 +101,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_evicted: bool = False
     quota: Limits | None = None
     heir: InodeId = _NONE
+    truncated: InodeId = _NONE
 
     @property
     def parent(self) -> InodeId:
@@ -109,6 +111,11 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def path(self) -> bytes:
         """The absolute path that it had."""
         return b"/".join([*(one.name for one in self.ancestors), self.name])
+
+    @property
+    def file(self) -> InodeId:
+        """The inode whose content it has. That is `id`, except for a removed hard link or a truncation."""
+        return self.truncated or self.attr.ino
 
     @property
     def owns_inode(self) -> bool:
@@ -158,10 +165,15 @@ def scan_directory(txn: ReadTxn, parent: InodeId, after: bytes = b"") -> Iterato
         yield decode(data)
 
 
+def scan_dependents(txn: ReadTxn, ino: InodeId) -> Iterator[Version]:
+    """Yield the versions of a file that have other ids: its removed hard links, and what truncations have kept."""
+    for key, _ in txn.scan(keys.dependents(ino), prefix_end(keys.dependents(ino))):
+        yield _indexed(txn, key)
+
+
 def scan_links(txn: ReadTxn, ino: InodeId) -> Iterator[Version]:
     """Yield the versions of the names that an inode lost while it had others."""
-    for key, _ in txn.scan(keys.removed_links(ino), prefix_end(keys.removed_links(ino))):
-        yield _indexed(txn, key)
+    return (one for one in scan_dependents(txn, ino) if one.reason is not Reason.TRUNCATED)
 
 
 def next_parent(txn: ReadTxn, after: int = 0) -> InodeId | None:
@@ -200,20 +212,12 @@ def _indexed(txn: ReadTxn, index_key: bytes) -> Version:
     return version
 
 
-def attr_of(txn: ReadTxn, version: Version) -> Attr | None:
-    """Return a version's attributes. A regular file has its extents and extended attributes under their `ino`.
-
-    Return None for a removed hard link whose file has been changed or freed since.
-    """
-    then = version.attr
-    if then.type is not FileType.FILE:
-        return then
+def attr_of(txn: ReadTxn, version: Version) -> Attr:
+    """Return a version's attributes. A regular file has its extents under their `ino`, unless it `has_lost_data`."""
+    attr = version.attr
     if version.owns_inode:
-        own = replace(records.named_attr(txn, version.id), nlink=1, parent=InodeId(0), ctime_ns=then.ctime_ns)
-        return replace(own, allocated=own.size) if version.is_evicted else own  # or it would pass for one hole
-    file = records.find_attr(txn, then.ino)
-    is_intact = file is not None and file.version == then.version and (file.nlink or is_kept(txn, file.ino))
-    return then if is_intact else None
+        attr = replace(records.named_attr(txn, version.id), nlink=1, parent=InodeId(0), ctime_ns=attr.ctime_ns)
+    return replace(attr, allocated=attr.size) if version.is_evicted else attr  # or it would pass for one hole
 
 
 def is_kept(txn: ReadTxn, ino: InodeId) -> bool:
@@ -222,9 +226,13 @@ def is_kept(txn: ReadTxn, ino: InodeId) -> bool:
 
 
 def has_lost_data(txn: ReadTxn, version: Version) -> bool:
-    """Return whether a version is an evicted file, or a removed hard link of one."""
-    owner = version if version.id == version.attr.ino else find(txn, version.attr.ino)
-    return owner is not None and owner.is_evicted
+    """Return whether a version is an evicted file, or a hard link of a file that was changed, evicted or freed."""
+    then = version.attr
+    if version.id == then.ino or then.type is not FileType.FILE:
+        return version.is_evicted
+    if (file := records.find_attr(txn, then.ino)) is None or file.version != then.version:
+        return True
+    return not file.nlink and ((owner := find(txn, file.ino)) is None or owner.is_evicted)
 
 
 def is_settled(txn: ReadTxn) -> bool:
@@ -237,8 +245,8 @@ def add(txn: Txn, version: Version) -> None:
     txn.put(key, records.encode(version))
     txn.put(keys.version_id(version.id), key)
     txn.put(ranked_key(version), b"")
-    if version.id != version.attr.ino:
-        txn.put(keys.removed_link(version.attr.ino, version.id), b"")
+    if version.id != version.file:
+        txn.put(keys.dependent(version.file, version.id), b"")
 
 
 def ranked_key(version: Version) -> bytes:
@@ -250,9 +258,9 @@ def drop(txn: Txn, version: Version) -> None:
     txn.delete(keys.version(version.parent, version.name, version.time_ns))
     txn.delete(keys.version_id(version.id))
     txn.delete(ranked_key(version))
-    if version.id != version.attr.ino:
-        txn.delete(keys.removed_link(version.attr.ino, version.id))
-    elif version.attr.is_dir:
+    if version.id != version.file:
+        txn.delete(keys.dependent(version.file, version.id))
+    if version.attr.is_dir:
         txn.delete(keys.reaped(version.id))
         abandon(txn, version.id)
     elif version.owns_inode and (file := records.named_attr(txn, version.id)).parent:

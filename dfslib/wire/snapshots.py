@@ -7,11 +7,14 @@ not valid UTF-8.
 from __future__ import annotations
 
 import enum
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
 from dfslib.wire.messages import AttrBody
+
+LOST_DATA: Final = "its data was deleted from history to free space, or changed through another hard link"
+"""Why history may list a file that cannot be read."""
 
 
 class SnapshotBody(msgspec.Struct, frozen=True, kw_only=True):

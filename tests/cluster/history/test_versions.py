@@ -344,6 +344,42 @@ def test_a_purge_removes_versions_under_all_names(dfs, top):
     assert not dfs.fsck().problems
 
 
+def test_a_restore_names_a_hard_link_whose_file_has_changed(dfs, top):
+    put(dfs, f"{top}/outside")
+    put(dfs, link := f"{top}/d/link", b"older")
+    put(dfs, f"{top}/d/other")
+    dfs.rm(link)
+    dfs.ln(f"{top}/outside", link)
+    dfs.setxattr(link, "user.x", b"then")
+    dfs.rm(f"{top}/d", recursive=True)
+    source = dfs.history(link).versions[0].source
+    dfs.setxattr(f"{top}/outside", "user.x", b"a secret")
+    assert (dfs.cat(source), dfs.getxattr(source, "user.x")) == (b"data", b"then")
+    dfs.append(f"{top}/outside", b" and a secret")
+    with pytest.raises(OSError, match="another hard link"):
+        dfs.cat(source)
+    assert dfs.undelete(f"{top}/d").missing == [link]
+    assert dfs.undelete(link).may_be_older
+
+
+def test_a_truncation_is_undone_and_purged_through_any_name(dfs, top):
+    for name in ("kept", "purged", "renamed"):
+        put(dfs, f"{top}/{name}", b"old")
+        dfs.ln(f"{top}/{name}", f"{top}/{name} link")
+        dfs.truncate(f"{top}/{name} link", 0)
+        assert contents(dfs, f"{top}/{name}") == contents(dfs, f"{top}/{name} link") == [b"", b"old"]
+    dfs.undelete(f"{top}/kept link", force=True)
+    assert dfs.cat(f"{top}/kept link") == b"old"
+    dfs.rename(f"{top}/renamed", f"{top}/new name")
+    for name in ("purged link", "new name"):
+        dfs.rm(f"{top}/{name}")
+        assert dfs.purge(f"{top}/{name}") >= 1
+    assert contents(dfs, f"{top}/purged") == contents(dfs, f"{top}/renamed link") == [b""]
+    with pytest.raises(FileNotFoundError):
+        dfs.history(f"{top}/renamed")
+    assert not dfs.fsck().problems
+
+
 @pytest.mark.slow
 def test_versions_are_found_through_any_number_of_removed_directories(dfs, top, cluster):
     with running_gateway(cluster) as gateway:

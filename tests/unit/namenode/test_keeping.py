@@ -208,7 +208,7 @@ async def test_a_removed_hard_link_never_shows_what_was_written_afterwards(tree)
     assert tree.contents() == [(b"link", b"data")]
     assert tree.read(lambda txn: list(versions.scan_links(txn, ino))) == tree.versions()
     await tree.write(ino, b" and a secret")
-    assert tree.read(lambda txn: versions.attr_of(txn, next(versions.scan_links(txn, ino)))) is None
+    assert tree.read(lambda txn: versions.has_lost_data(txn, next(versions.scan_links(txn, ino))))
 
 
 @on_a_tree

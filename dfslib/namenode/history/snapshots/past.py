@@ -14,8 +14,9 @@ from dfslib.namenode.history.snapshots import rows, shadows
 from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.tree import keys, records
 from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.wire.snapshots import LOST_DATA
 
-EVICTED: Final = "its data was deleted from history to free space; `dfs history` lists what is left"
+EVICTED: Final = f"{LOST_DATA}; `dfs history` lists what is left"
 
 
 class Past:

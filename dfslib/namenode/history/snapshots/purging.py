@@ -178,14 +178,16 @@ def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
             continue
         inode = _versions(txn, keys.inode(file.ino))
         saved = [row for row in inode.rows if row.value is not None]
-        for link in list(islice(kept.scan_links(txn, file.ino), left)):
-            kept.drop(txn, link)
-            left -= 1
-        if next(kept.scan_links(txn, file.ino), None) is not None:
+        dependents = list(islice(kept.scan_dependents(txn, file.ino), left + 1))
+        for dependent in dependents[:left]:
+            for version in (*kept.scan_dependents(txn, dependent.id), dependent):
+                kept.drop(txn, version)
+        if len(dependents) > left:
             rest = list(files[index:])
             break
+        left -= len(dependents)
         if not saved and (inode.live is None or _absence(txn, inode) is None):
-            count += _drop_version(txn, file.ino)
+            count += _drop_version(txn, file.ino) or bool(dependents)
             continue
         if not file.next_name or file.generation not in (0, head.generation):
             is_named = inode.live is not None and records.decode_attr(inode.live).nlink > 0

@@ -69,6 +69,11 @@ def has_versions_below(txn: ReadTxn, directory: InodeId) -> bool:
     return False
 
 
+def _is_stored(version: Version, attr: Attr, kind: bytes) -> bool:
+    """Return whether keys of this kind are read from a file's inode, instead of from the version's record."""
+    return attr.type is FileType.FILE and kind != keys.NAMES and (kind != keys.XATTRS or version.owns_inode)
+
+
 class VersionView:
     """Computes the keys of versions, for one transaction. `has_entry` says whether a directory has `.snapshots`."""
 
@@ -115,7 +120,7 @@ class VersionView:
         if kind == keys.DENTRIES and attr.is_dir and level < _ABOVE:
             found = (tree := self._tree(version, level)) and tree.find(version, name)
             return self._dentry(found, level + 1) if found else None
-        if attr.type is FileType.FILE and kind != keys.NAMES:
+        if _is_stored(version, attr, kind):
             self._require_data(version, kind)
             return self._txn.get(numbers.owned_by(version.attr.ino, key))
         return next((value for _, value in self.scan(key, key + b"\0")), None)
@@ -129,7 +134,7 @@ class VersionView:
         found: Iterator[tuple[bytes, bytes]] = iter(())
         if kind == keys.NAMES and level < _ABOVE:
             found = iter(sorted((keys.name(number, *place), b"") for place in self._names(version, level)))
-        elif attr.type is FileType.FILE:
+        elif _is_stored(version, attr, kind):
             self._require_data(version, kind)
             file, whole = version.attr.ino, prefix_end(start[: keys.OWNER_END])
             last = numbers.owned_by(file, end) if end < whole else prefix_end(kind + file.to_bytes(8, "big"))
@@ -148,8 +153,10 @@ class VersionView:
 
     def references(self, block: BlockId, number: InodeId) -> Iterator[tuple[bytes, bytes]]:
         """Scan the `r` keys of one block and file."""
-        if (attr := self.attr(number)) is not None and attr.type is FileType.FILE:
-            for _, at in records.scan_references(self._txn, block, self._parts(number)[1].attr.ino):
+        if (attr := self.attr(number)) is None or attr.type is not FileType.FILE:
+            return
+        if not versions.has_lost_data(self._txn, version := self._parts(number)[1]):
+            for _, at in records.scan_references(self._txn, block, version.attr.ino):
                 yield keys.reference(block, number, at), b""
 
     def _require_data(self, version: Version, kind: bytes) -> None:
@@ -165,7 +172,7 @@ class VersionView:
         for other in filter(None, [self._version(file), *islice(versions.scan_links(self._txn, file), _LINKS_MAX)]):
             directory = self._version(other.parent)
             is_in_tree = directory is not None and tree.find(directory, other.name) == other
-            if other.id != version.id and is_in_tree and versions.attr_of(self._txn, other) is not None:
+            if other.id != version.id and is_in_tree and not versions.has_lost_data(self._txn, other):
                 yield other.parent, other.name
 
     def _parts(self, number: InodeId) -> tuple[int, Version]:
@@ -185,30 +192,24 @@ class VersionView:
             below = Dentry(numbers.join(0, level - 1, version.id), FileType.DIRECTORY)
             yield version.ancestors[_ABOVE - level].name, records.encode(below)
         elif level == _ABOVE:
-            if (value := self._dentry(version, _TOP)) is not None:
-                yield version.name, value
+            yield version.name, self._dentry(version, _TOP)
         elif (tree := self._tree(version, level)) is not None:
             for entry in tree.scan(version, first[:-1]):
-                if (value := self._dentry(entry, level + 1)) is not None:
-                    yield entry.name, value
+                yield entry.name, self._dentry(entry, level + 1)
 
-    def _dentry(self, version: Version, level: int) -> bytes | None:
-        """Return the entry for a version that is known to be at this level, or None if its content is gone."""
+    def _dentry(self, version: Version, level: int) -> bytes:
+        """Return the entry for a version that is known to be at this level."""
         level = min(level, _ABOVE - 1)
         number = numbers.join(0, level, version.id)
         self._versions[version.id] = version
-        if (attr := self._attrs.get(number) or self._shown(version, level)) is None:
-            return None
-        self._attrs[number] = attr
+        attr = self._attrs[number] = self._attrs.get(number) or self._shown(version, level)
         return records.encode(Dentry(number, attr.type))
 
     def _member(self, version: Version, level: int) -> Attr | None:
         return None if self._tree(version, level) is None else self._shown(version, level)
 
-    def _shown(self, version: Version, level: int) -> Attr | None:
-        if (attr := versions.attr_of(self._txn, version)) is None:
-            return None
-        number = numbers.join(0, level, version.id)
+    def _shown(self, version: Version, level: int) -> Attr:
+        attr, number = versions.attr_of(self._txn, version), numbers.join(0, level, version.id)
         if not attr.is_dir:
             has_links = level > _TOP and next(versions.scan_links(self._txn, attr.ino), None) is not None
             return replace(attr, ino=number, nlink=2 if has_links else 1)

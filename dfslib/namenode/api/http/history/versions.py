@@ -24,6 +24,7 @@ from dfslib.tree.lookup import TreePath
 from dfslib.tree.operations.places import ByPath, unfollowed
 from dfslib.tree.operations.targets import RequestPath
 from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
+from dfslib.wire.snapshots import LOST_DATA
 
 ROUTES_MAX: Final = 1000
 """The most versions of one path that are listed. The newest are preferred."""
@@ -236,7 +237,7 @@ class Versions:
         if not (found := await self.timeline()):
             raise NotFound("no version or snapshot has this path")
         if (chosen := latest(found)) is None:
-            raise Evicted("its old data was deleted to free space: restore it from a backup")
+            raise Evicted(f"{LOST_DATA}: restore it from a backup")
         return chosen if self.live is None else chosen._replace(may_be_older=False)
 
     async def at(self, time_ns: int) -> Version:

@@ -58,7 +58,7 @@ class Steps {
 
 const noTotals = () => ({ restored: 0, kept: 0, removed: 0, missing: [], savedAs: null });
 const missingNote = ({ missing }) => (missing.length
-  ? ` The data of ${counted(missing.length, "file")} was deleted from history to free space: ${missing.slice(0, 3).join(", ")}${missing.length > 3 ? ", …" : "."}` : "");
+  ? ` The data of ${counted(missing.length, "file")} is no longer in history: ${missing.slice(0, 3).join(", ")}${missing.length > 3 ? ", …" : "."}` : "");
 const withoutStop = ({ message }) => message.replace(/\.$/, "");
 const subject = (path) => `“${path.length ? shown(path.at(-1)) : "/"}”`;
 
