@@ -42,7 +42,8 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     A WebDAV client has a `token` instead, which the namenode verifies. It is empty if the client has sent none.
     `is_exposed` says that the gateway listens on more than loopback. With a `user`, `token` is that user's password,
-    and wrong ones count against the client's `address`.
+    and wrong ones count against the client's `address`. Versions and the audit log record that too. S3 leaves it out of
+    reads, so that those of many hosts can share a batch.
     """
 
     key: str = ""

@@ -23,6 +23,7 @@ from dfslib.runtime.ports import Ports
 from dfslib.transfer.body import require_whole_body, send_continue
 from dfslib.transfer.http_errors import close_if_body_is_unread
 from dfslib.wire import routes
+from dfslib.wire.objects import Caller
 
 log = logging.getLogger("dfs.s3")
 
@@ -114,8 +115,10 @@ class S3App:
         if (method, selector) == ("POST", "") and name.bucket and not name.key:
             return await post_object(cluster, self._authenticator, request)
         await self._authenticator.authenticate(request)
-        if not request.caller.key and method not in routes.SAFE_METHODS:
-            raise S3Error("AccessDenied", "the request is not signed: create a key with `dfs s3 key create`")
+        if method not in routes.SAFE_METHODS:
+            if not request.caller.key:
+                raise S3Error("AccessDenied", "the request is not signed: create a key with `dfs s3 key create`")
+            request.caller = Caller(request.caller.key, address=request.http.remote or "")
         require_supported(request.headers)
         writing.require_null_version(request.query.get("versionId"))
         operation: _Operation | None

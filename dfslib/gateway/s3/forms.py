@@ -15,6 +15,7 @@ from xml.sax.saxutils import escape
 import msgspec
 from aiohttp import BadContentDispositionHeader, BadContentDispositionParam, BodyPartReader, web
 from aiohttp.http_exceptions import HttpProcessingError
+from msgspec.structs import replace
 
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, documents, metadata
@@ -55,7 +56,7 @@ async def post_object(cluster: Cluster, authenticator: Authenticator, request: R
         raise S3Error("InvalidArgument", "the form needs the field 'key' before the file")
     if form.keys().isdisjoint(_NOT_IN_POLICY):
         raise S3Error("AccessDenied", "the form is not signed")
-    request.caller = caller = await authenticator.authenticate_form(form)
+    request.caller = caller = replace(await authenticator.authenticate_form(form), address=request.http.remote or "")
     form = _with_file_name(form, _file_name(file))
     name = Name(request.name.bucket, to_bytes(form["key"]))
     sizes = _check_policy(form | {"bucket": name.bucket}, authenticator.now_s())

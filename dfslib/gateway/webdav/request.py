@@ -155,7 +155,7 @@ def _caller(http: web.Request, *, is_exposed: bool) -> Caller:
     name, secret = _basic(value) if kind.lower() == "basic" else ("", value.strip() if kind.lower() == "bearer" else "")
     if name and secret and not is_token(secret) and len(name) + len(secret) <= _CREDENTIALS_MAX:
         return Caller(token=secret, is_exposed=is_exposed, user=name, address=http.remote or "")
-    return Caller(token=secret if secret.isascii() else "", is_exposed=is_exposed)
+    return Caller(token=secret if secret.isascii() else "", is_exposed=is_exposed, address=http.remote or "")
 
 
 def _basic(value: str) -> tuple[str, str]:

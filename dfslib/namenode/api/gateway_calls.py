@@ -104,11 +104,14 @@ class GatewayCalls:
             who = self._callers.principal(request.caller, call)  # the name may now lead to a bucket that is private
         if not isinstance(call, wire.Change | wire.Prepare | webdav.Change):
             return self._read(call, who)
+        # The context names no session, because the gateway is granted nothing by the change.
+        address = request.caller.address or session.address
+        context = Context(who=who, identity=session.request(seq), address=address, mount=session.name)
         try:
-            return await self._change(session, seq, call, who)
+            return await self._change(session, call, context)
         except LockedOnMount as error:
             await self._dav.locker.probe(error.ino)
-            return await self._change(session, seq, call, who)
+            return await self._change(session, call, context)
 
     def _read(self, call: _Call, who: Principal) -> Result:
         if isinstance(call, webdav.Describe):
@@ -136,15 +139,13 @@ class GatewayCalls:
         return wire.FoundMany(results)
 
     async def _change(
-        self, session: Session, seq: int, call: wire.Change | wire.Prepare | webdav.Change, who: Principal
+        self, session: Session, call: wire.Change | wire.Prepare | webdav.Change, context: Context
     ) -> Result:
-        # The context names no session, because the gateway is granted nothing by the change.
-        context = Context(who=who, identity=session.request(seq), address=session.address, mount=session.name)
         context, locks = self._guarded(call, context)
         if s3.is_for_directory(call):
             if isinstance(call, wire.Prepare):  # of a body whose length is unknown
                 return wire.Prepared(0)
-            done = await self._files.run(s3.operation_of(call, who), context)
+            done = await self._files.run(s3.operation_of(call, context.who), context)
         elif isinstance(call, wire.Prepare):
             found = await self._files.admit(_store_of(call, locks), call.size, context, is_staged=call.is_staged)
             return wire.Prepared(found.replication)

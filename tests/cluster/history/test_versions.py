@@ -5,7 +5,9 @@ from __future__ import annotations
 import errno
 import os
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -456,3 +458,23 @@ def test_webdav_deletes_and_overwrites_are_undone(make_cluster):
         assert [(one.path, one.removal.token_name) for one in dfs.deleted(top).versions] == [(f"{top}/d", "ann")]
         dfs.undelete(f"{top}/d")
         assert dav.get("d/f") == b"three"
+
+
+def test_a_version_names_the_user_and_the_address_behind_a_gateway(make_cluster):
+    def delete_from_elsewhere(url, **headers):
+        parts = urlsplit(url)
+        with closing(HTTPConnection(parts.netloc, source_address=("127.0.0.2", 0))) as connection:
+            connection.request("DELETE", url.partition(parts.netloc)[2], headers=headers)
+            assert connection.getresponse().status == 204
+
+    cluster = make_cluster(1)
+    with running_gateway(cluster) as s3, running_webdav(cluster) as webdav, HttpNameNode(cluster.url) as dfs:
+        dfs.add_user("ann", role="admin")
+        bucket = Bucket.create(s3, dfs.create_s3_key(user="ann"))
+        for key in ("s3", "webdav"):
+            bucket.put(key, b"data")
+        delete_from_elsewhere(bucket.s3.generate_presigned_url("delete_object", {"Bucket": bucket.name, "Key": "s3"}))
+        token = dfs.create_token(user="ann").token
+        delete_from_elsewhere(f"{webdav.url}{bucket.path}/webdav", Authorization=f"Bearer {token}")
+        removals = [one.removal for one in dfs.deleted(bucket.path).versions]
+        assert [(one.user, one.address) for one in removals] == [("ann", "127.0.0.2")] * 2
