@@ -41,8 +41,8 @@ class Reason(enum.IntEnum):
 class Author(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The client that made a change.
 
-    `token` is the id of its token or S3 key, "key" for the root key, or empty. `address` and `mount` are those of
-    its mount or gateway, if it uses one. `uid` is that of the calling process on a mount, and otherwise the token's.
+    `token` is the id of its token or S3 key, "key" for the root key, or empty. `mount` names its mount or
+    gateway, if it uses one. `uid` is that of the calling process on a mount, and otherwise the token's.
     `user` is the name of the token's user. If `is_root`, the token has no uid, so a mount may serve several people.
     """
 

@@ -360,7 +360,7 @@ def test_a_restore_names_a_hard_link_whose_file_has_changed(dfs, top):
     dfs.append(f"{top}/outside", b" and a secret")
     with pytest.raises(OSError, match="another hard link"):
         dfs.cat(source)
-    assert dfs.undelete(f"{top}/d").missing == [link]
+    assert dfs.undelete(f"{top}/d").missing == (link,)
     assert dfs.undelete(link).may_be_older
 
 
@@ -383,18 +383,19 @@ def test_a_truncation_is_undone_and_purged_through_any_name(dfs, top):
 
 
 @pytest.mark.slow
-def test_versions_are_found_through_any_number_of_removed_directories(dfs, top, cluster):
-    with running_gateway(cluster) as gateway:
+def test_versions_are_found_through_any_number_of_removed_directories(make_cluster):
+    cluster = make_cluster(1)
+    with HttpNameNode(cluster.url) as dfs, running_gateway(cluster) as gateway:
         bucket = Bucket.create(gateway, dfs.create_s3_key())
         for number in range(1100):  # each delete removes the prefix
             bucket.put(f"inbox/{number}", b"%d" % number)
             bucket.delete_object(Key=f"inbox/{number}")
-    inbox = f"{bucket.path}/inbox"
-    dfs.undelete(f"{inbox}/0")
-    assert (dfs.cat(f"{inbox}/0"), len(deleted(dfs, inbox))) == (b"0", 1099)
-    secret = dfs.history(f"{inbox}/1").versions[0].source
-    assert (dfs.purge(f"{inbox}/1"), dfs.exists(secret)) == (1, False)
-    assert (dfs.purge(inbox), deleted(dfs, inbox)) == (1099, [])
+        inbox = f"{bucket.path}/inbox"
+        dfs.undelete(f"{inbox}/0")
+        assert (dfs.cat(f"{inbox}/0"), len(deleted(dfs, inbox))) == (b"0", 1099)
+        secret = dfs.history(f"{inbox}/1").versions[0].source
+        assert (dfs.purge(f"{inbox}/1"), dfs.exists(secret)) == (1, False)
+        assert (dfs.purge(inbox), deleted(dfs, inbox)) == (1099, [])
 
 
 def test_commands_show_when_and_by_whom(dfs, top, command):
