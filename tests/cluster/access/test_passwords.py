@@ -189,18 +189,17 @@ def test_logins_links_and_webdav_locks_survive_a_failover(tmp_path):
     group = Group(tmp_path, datanodes=1)
     try:
         group.start()
+        old, follower = group.leader(), group.follower()  # the harness needs an open cluster to find them
         with group.client() as anybody:
             root = anybody.create_token(rights="admin").token
         with HttpNameNode(group.url, token=root) as admin, running_webdav(group, DFS_TOKEN=root) as gateway:
             name, link = add_person(admin), admin.add_user(new_name()).password_url
-            login = post(group.follower().url, "password", user=name, password=PASSWORD).json()["token"]
+            login = post(follower.url, "password", user=name, password=PASSWORD).json()["token"]
             path = f"/home/{name}/file"
             lock = call(gateway.url, "LOCK", path, lock_info(), **basic(name)).headers["lock-token"]
-            old = group.leader()
             old.kill()
-            new = group.leader(other_than=old)
-            wait_until(lambda: call(new.url, "GET", "/login").json()["namenode"] == "open", "it serves")
-            assert call(new.url, "HEAD", f"/fs{path}", **bearer(login)).status == 200
+            wait_until(lambda: call(follower.url, "GET", "/login").json()["namenode"] == "open", "it serves")
+            assert call(follower.url, "HEAD", f"/fs{path}", **bearer(login)).status == 200
             assert call(gateway.url, "PUT", path, b"x", If=f"({lock})", **basic(name)).status == 204
             assert admin.log_in(admin.set_password(link, OTHER), OTHER).login
     finally:

@@ -20,7 +20,7 @@ class Office(Cluster):
     def __init__(self, folder):
         super().__init__(folder, 1)
         self.provider = OidcProvider(folder)
-        self.namenode.env |= self.provider.settings(f"{self.url}/")
+        self.namenode.env |= self.provider.settings(self.url)
         self.admin = None
 
     def start(self):

@@ -20,7 +20,7 @@ pytestmark = needs_browser
 
 @pytest.fixture
 def page(driver, office):
-    return fresh_page(driver, f"{office.url}/")
+    return fresh_page(driver, office.url)
 
 
 def fill(page, **fields):
@@ -53,11 +53,11 @@ def test_member_sets_a_password_makes_a_token_and_logs_out(page, office):
     assert text_of(page, "header nav").split() == ["Files", "Keys", "API"]
 
     page.open("#cluster")
-    press(page, "#keys #create-token")
+    press(page, "#own-keys #create-token")
     assert page.texts("#question [name=rights] option") == ["Read-only", "Read and write"]
     page.find("#question [name=name]").send_keys("laptop" + Keys.ENTER)
     token = save_token(page)
-    wait_text(page, "#keys", "laptop")
+    wait_text(page, "#own-keys", "laptop")
     assert call(office.url, "GET", "/login", **bearer(token)).json()["token"]["user"] == name
 
     (session,) = {one["value"] for one in cookies(page) if one["name"].startswith("dfs_token")}
@@ -97,7 +97,7 @@ def test_single_sign_on_returns_to_the_place_and_makes_an_admin(page, office):
     wait_text(page, "#login-error", "you cancelled")
     sign_on(page, "page")
     wait_text(page, "#tokens", "as olga")
-    assert page.driver.current_url == f"{office.url}/#cluster"
+    assert page.driver.current_url == f"{office.url}#cluster"
     assert not page.has("#change-password")
 
 

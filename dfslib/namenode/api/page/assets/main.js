@@ -26,7 +26,8 @@ function navigate() {
   if (place === (isMember ? "cluster" : "keys")) return location.replace(isMember ? "#keys" : "#cluster");
   const current = place.match(/^(cluster|keys)$|^(deleted|snapshots|shares)(?=\/)/)?.[0] ?? "files";
   const isCluster = current === "cluster";
-  for (const name of ["files", "deleted", "snapshots", "shares", "cluster", "keys"]) $(name).hidden = name !== current;
+  for (const name of ["files", "deleted", "snapshots", "shares", "cluster"]) $(name).hidden = name !== current;
+  $("own-keys").hidden = current !== "keys";
   $("place").hidden = isCluster || current === "keys";
   $("to-files").ariaCurrent = $("place").hidden ? null : "page";
   $("to-keys").ariaCurrent = current === "keys" ? "page" : null;
@@ -41,7 +42,7 @@ function navigate() {
 function showKeys() {
   document.title = "Keys – DFS";
   tokensCard.hidden = false;
-  $("keys").append(tokensCard);
+  $("own-keys").append(tokensCard);
   loadTokens();
 }
 
