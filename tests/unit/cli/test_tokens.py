@@ -89,6 +89,7 @@ def test_ls(run: Run, asked: Asked) -> None:
             "groups": [],
             "access_key": None,
             "user": None,
+            "login": False,
         }
     ]
 

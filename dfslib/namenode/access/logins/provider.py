@@ -8,7 +8,6 @@ login, and a stolen code is useless without the verifier even at a provider that
 from __future__ import annotations
 
 import logging
-import math
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
@@ -33,6 +32,7 @@ from dfslib.runtime.logs import event
 from dfslib.security.keys import mac
 from dfslib.transfer.peer_session import why_no_answer
 from dfslib.wire.logins import OidcStartBody
+from dfslib.wire.undecodable import UNDECODABLE
 
 log = logging.getLogger("dfs.access")
 T = TypeVar("T")
@@ -42,8 +42,6 @@ _TIMEOUT_S: Final = 5.0
 _ANSWER_BYTES_MAX: Final = 1 << 20
 _LOGINS_MAX: Final = 32
 """How many logins may wait for the provider at once."""
-_DISCOVERY_S: Final = 10.0
-"""How long the provider's configuration is kept. It is short, so that a user learns from DFS that it is down."""
 _LEEWAY_S: Final = 120
 _ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "Ed25519")
 """Only public keys: with `none` or an HMAC, the token would prove nothing."""
@@ -78,7 +76,6 @@ class Provider:
         self._client_id: str = settings["DFS_OIDC_CLIENT_ID"]
         self._redirect_url: str = settings["DFS_OIDC_REDIRECT_URL"]
         self._tls = ssl.create_default_context(cafile=settings["DFS_OIDC_CA"])
-        self._known: tuple[float, _Configuration | None] = (-math.inf, None)
         self._waiting = 0
 
     async def start(self) -> OidcStartBody:
@@ -132,9 +129,7 @@ class Provider:
             self._waiting -= 1
 
     async def _configuration(self, http: aiohttp.ClientSession) -> _Configuration:
-        until_s, found = self._known
-        if found is not None and self._clock.monotonic_s() < until_s:
-            return found
+        """Fetch the configuration. It is not kept, so that a user learns from DFS that the provider is down."""
         issuer: str = self._settings["DFS_OIDC_ISSUER"]
         found = await _fetch(http, "GET", f"{issuer}/.well-known/openid-configuration", _Configuration)
         if found.issuer.rstrip("/") != issuer:
@@ -142,7 +137,6 @@ class Provider:
         urls = (found.authorization_endpoint, found.token_endpoint, found.jwks_uri, found.userinfo_endpoint or issuer)
         if not all(map(is_private_channel, urls)):
             raise _failure("its configuration names an endpoint without HTTPS")
-        self._known = (self._clock.monotonic_s() + _DISCOVERY_S, found)
         return found
 
     async def _redeem(self, http: aiohttp.ClientSession, found: _Configuration, code: str, verifier: str) -> _Tokens:
@@ -204,7 +198,7 @@ async def _fetch(
         return msgspec.json.decode(data, type=kind)
     except (aiohttp.ClientError, TimeoutError, OSError) as error:
         raise _failure(f"{url} does not answer: {why_no_answer(error)}") from None
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+    except UNDECODABLE as error:
         raise _failure(f"the answer of {url} is malformed: {error}") from None
 
 
