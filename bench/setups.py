@@ -20,7 +20,7 @@ import requests
 
 from bench import fsbench, scale, slow_link
 from tests.cluster.harness.group import Group
-from tests.cluster.harness.real_cluster import ROOT, Cluster, wait_until
+from tests.cluster.harness.real_cluster import AT_ONCE, ROOT, Cluster, wait_until
 from tests.mount.real_mount import Mount
 
 _SETUPS = ("raft", "delay", "large")
@@ -29,7 +29,8 @@ _SETUPS = ("raft", "delay", "large")
 def start(setup: str, folder: Path, thousands: int, stack: ExitStack) -> Path:
     """Start a cluster in a new directory, and return its mount point."""
     folder.mkdir()
-    cluster = Group(folder, datanodes=3) if setup == "raft" else Cluster(folder, 3)
+    settings = AT_ONCE if setup == "large" else {}  # the seed must be on the datanodes before it is copied
+    cluster = Group(folder, datanodes=3) if setup == "raft" else Cluster(folder, 3, **settings)
     url = cluster.url
     if setup == "delay":
         assert isinstance(cluster, Cluster)
@@ -51,7 +52,8 @@ def fill(cluster: Cluster, files: int) -> None:
     """Add files, and wait until the checkpoint that this causes is over."""
     requests.put(f"{cluster.url}fs/seed", scale.CONTENT, timeout=60).raise_for_status()
     cluster.namenode.stop()
-    del cluster.namenode.env["DFS_NEW_CLUSTER"]
+    for name in (*AT_ONCE, "DFS_NEW_CLUSTER"):
+        del cluster.namenode.env[name]
     scale.fill(Path(cluster.namenode.env["DFS_DB_PATH"]), files)
     scale.seconds_to_serve(cluster, scale.path_of(files - 1))
     cluster.wait_alive()

@@ -117,4 +117,4 @@ async def _request(
                 raise messages.decode_error(await answer.read(), answer.status)
             yield answer
     except (aiohttp.ClientError, TimeoutError) as error:
-        raise Unavailable(f"{url}: {error or type(error).__name__}") from error
+        raise Unavailable(f"{url}: {str(error) or type(error).__name__}") from error

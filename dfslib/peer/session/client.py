@@ -487,7 +487,7 @@ class SessionClient:
                 await socket.send_bytes(encode(hello))
                 first = _decode(await socket.receive())
         except (OSError, TimeoutError, aiohttp.ClientError, Unavailable) as error:
-            raise Unavailable(f"{self._url}: {error or type(error).__name__}") from error
+            raise Unavailable(f"{self._url}: {str(error) or type(error).__name__}") from error
         if isinstance(first, Failure):
             raise from_code(first.error, first.message)
         if not isinstance(first, Welcome) or (self._join is not None and first.volume is None):
