@@ -136,6 +136,8 @@ WRONG: dict[str, Callable[[Attr], Any]] = {
 def test_an_inode_that_is_wrong_is_found(attr: Attr, field: str) -> None:
     if field == "parent" and keys.detached(attr.ino) in GOOD:
         return  # it has none any more, and nobody asks
+    if field == "parent" and keys.orphan(attr.ino) in GOOD:
+        return  # with one, it is a dropped version
     wrong = replace(attr, **{field: WRONG[field](attr)})
     assert problems_after(lambda txn: txn.put(keys.inode(attr.ino), records.encode(wrong)))
 

@@ -62,8 +62,7 @@ async def test_a_named_snapshot_is_durable(scene: Scene) -> None:
 
 
 @without_standby
-async def test_a_restore_from_an_automatic_snapshot_is_durable(scene: Scene) -> None:
-    await scene.write("/tree/file", b"data")
+async def test_a_restore_from_a_version_is_durable(scene: Scene) -> None:
     await close_unsynced(scene)
-    assert (await scene.call("DELETE", "/fs/tree?recursive=true")).status == 204  # takes the snapshot
+    assert (await scene.call("DELETE", "/fs/source")).status == 204
     await require_durable(scene, "/history/source?op=restore&to=/restored", "/restored")
