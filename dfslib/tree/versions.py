@@ -235,9 +235,9 @@ def has_lost_data(txn: ReadTxn, version: Version) -> bool:
     return not file.nlink and ((owner := find(txn, file.ino)) is None or owner.is_evicted)
 
 
-def is_settled(txn: ReadTxn) -> bool:
-    """Return whether the entries of all recursively removed trees have become versions. `unlink.reap` does that."""
-    return next(txn.scan(keys.REAPED, prefix_end(keys.REAPED)), None) is None
+def has_abandoned(txn: ReadTxn) -> bool:
+    """Return whether `clear_abandoned` has work."""
+    return any(records.scan_state(txn, keys.ABANDONED))
 
 
 def add(txn: Txn, version: Version) -> None:

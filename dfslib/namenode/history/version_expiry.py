@@ -9,7 +9,7 @@ from typing import Final
 
 from dfslib.model import InodeId
 from dfslib.namenode.history.schedules.retention import HOUR_NS, MINUTE_NS, WEEK_NS
-from dfslib.tree import keys, records, versions
+from dfslib.tree import keys, versions
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 
 _BATCH: Final = 200
@@ -30,7 +30,7 @@ class VersionExpiry:
         if self._looked_ns is None or abs(now_ns - self._looked_ns) >= _EVERY_NS:
             self._looked_ns = now_ns
             await self._expire(now_ns)
-        while self._engine.read(lambda txn: any(records.scan_state(txn, keys.ABANDONED))):
+        while self._engine.read(versions.has_abandoned):
             await self._engine.transact(lambda txn: versions.clear_abandoned(txn, _BATCH))
 
     async def _expire(self, now_ns: int) -> None:

@@ -13,7 +13,7 @@ import pytest
 
 from dfslib.cli.main import main
 from dfslib.client.namenode import HttpNameNode
-from tests.cluster.harness.real_cluster import Cluster, wait_until
+from tests.cluster.harness.real_cluster import Cluster
 from tests.cluster.harness.s3_gateway import Bucket, running_gateway
 from tests.cluster.harness.webdav_gateway import Dav, running_webdav
 from tests.cluster.history.test_history_api import Client
@@ -323,9 +323,17 @@ def test_a_removed_tree_stays_whole_when_its_parent_moves_to_another_project(dfs
     dfs.rm(f"{top}/moved/removed", recursive=True)
     assert deleted(dfs, top) == ["moved/removed"]
     dfs.rename(f"{top}/moved", f"{project}/moved")
-    wait_until(lambda: deleted(dfs, project) == ["moved/removed"], "the versions have passed to the copy")
+    assert deleted(dfs, project) == ["moved/removed"]
     dfs.undelete(f"{project}/moved/removed")
     assert dfs.cat(f"{project}/moved/removed/sub/f") == b"data"
+
+
+def test_a_purge_right_after_a_move_to_another_project_finds_the_versions(dfs, top):
+    dfs.mkdir_project(project := f"{top}/p")
+    put(dfs, f"{top}/moved/sub/secret")
+    dfs.rm(f"{top}/moved/sub/secret")
+    dfs.rename(f"{top}/moved", f"{project}/moved")
+    assert dfs.purge(f"{project}/moved/sub/secret") == 1
 
 
 def test_a_purge_removes_versions_under_all_names(dfs, top):

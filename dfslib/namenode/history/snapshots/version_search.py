@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from heapq import merge
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 from operator import itemgetter
 from typing import Final, NamedTuple
 
@@ -15,7 +15,8 @@ from dfslib.model import ROOT, FileType, InodeId, User
 from dfslib.namenode.history.snapshots.locating import live_directories
 from dfslib.security.modes import LIST, may
 from dfslib.tree import keys, records, versions
-from dfslib.tree.transactions.engine import ReadTxn, prefix_end
+from dfslib.tree.lookup import is_below
+from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.tree.versions import Reason, Version
 
 _STEP: Final = 500
@@ -86,16 +87,18 @@ def route_through(txn: ReadTxn, names: Sequence[bytes], version_id: InodeId) -> 
 
 
 def is_settled_around(txn: ReadTxn, names: Sequence[bytes]) -> bool:
-    """Return whether no recursive delete above, at or below a path is still being turned into versions."""
-    if versions.is_settled(txn):
-        return True
-    nearest = live_directories(txn, names)[-1].ino
-    for count, (key, _) in enumerate(txn.scan(keys.REAPED, prefix_end(keys.REAPED))):
-        if count == _STEP:
+    """Return whether no recursive delete or move above, at or below a path has versions still to make or pass on."""
+    pending = list(islice(chain(records.scan_state(txn, keys.REAPED), records.scan_state(txn, keys.ABANDONED)), _STEP))
+    if not pending or len(pending) == _STEP:
+        return not pending
+    live = [one.ino for one in live_directories(txn, names)]
+    known = {ROOT: False} | {live[-1]: True}
+    for number, heir in pending:
+        if heir and (heir in live or is_below(txn, InodeId(heir), known)):
             return False
-        if (removed := versions.find(txn, InodeId(keys.state_id(key)))) is not None:
+        if (removed := versions.find(txn, InodeId(number))) is not None:
             is_along = all(a == b for a, b in zip(removed.path.split(b"/")[1:], names, strict=False))
-            if is_along or any(one.ino == nearest for one in removed.ancestors):
+            if is_along or any(one.ino == live[-1] for one in removed.ancestors):
                 return False
     return True
 

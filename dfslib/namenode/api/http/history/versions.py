@@ -23,7 +23,7 @@ from dfslib.tree import versions as kept
 from dfslib.tree.lookup import TreePath
 from dfslib.tree.operations.places import ByPath, unfollowed
 from dfslib.tree.operations.targets import RequestPath
-from dfslib.tree.transactions.engine import MetadataReader, ReadTxn
+from dfslib.tree.transactions.engine import MetadataEngine, MetadataReader, ReadTxn
 from dfslib.wire.snapshots import LOST_DATA
 
 ROUTES_MAX: Final = 1000
@@ -93,10 +93,12 @@ def latest(found: Sequence[Version]) -> Version | None:
     return chosen if is_last and found[0].is_as_deleted else chosen._replace(may_be_older=True)
 
 
-async def settle(engine: MetadataReader, names: Sequence[bytes], reap: Reap) -> None:
-    """Wait until the recursive deletes around a path have become versions, so that none is seen in part."""
+async def settle(engine: MetadataEngine, names: Sequence[bytes], reap: Reap) -> None:
+    """Wait until the recursive deletes and moves around a path have their versions, so that none is seen in part."""
     while not engine.read(partial(is_settled_around, names=names)):
         await reap()
+        if engine.read(kept.has_abandoned):
+            await engine.transact(partial(kept.clear_abandoned, limit=_STEP))
         await asyncio.sleep(0)
 
 
