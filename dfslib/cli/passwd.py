@@ -13,7 +13,7 @@ from dfslib.cli.user_login import input_lines, read_secret
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     proof = parser.add_mutually_exclusive_group()
-    proof.add_argument("--user", metavar="NAME", type=nonempty, help="the user (default: the one who is logged in)")
+    proof.add_argument("--user", metavar="NAME", type=nonempty, help="the user (default: the logged-in user)")
     proof.add_argument("--link", metavar="URL", type=nonempty, help="a one-time link, in place of the old password")
 
 

@@ -180,7 +180,7 @@ class LoginRoutes:
             self._clients.require_valid(txn, who)
             own = find_token(txn, who.token) if who.token else None
             if own is None or not own.is_login:
-                raise AccessDenied("only a user who is logged in can approve a login: log in without a token")
+                raise AccessDenied("only a logged-in user can approve a login: log in without a token")
             user = records.enabled_user(txn, own.account)
             records.start_login(txn, user, token, name, records.COMMAND_TTL_S, self._clock.wall_ns() // 10**9)
             return user
