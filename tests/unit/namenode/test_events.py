@@ -21,6 +21,7 @@ from dfslib.namenode.api.events.deriving import Event, Kind
 from dfslib.namenode.api.events.event_store import LAST, EventCursor
 from dfslib.namenode.api.events.feed import Feed
 from dfslib.namenode.api.events.positions import parse_position, position_of
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.recovery.restore.filling import clear, mark
 from dfslib.namenode.replication.log import tail
 from dfslib.namenode.replication.log.local import LocalLog
@@ -471,7 +472,7 @@ def test_who_hears_nothing_is_told_how_far_it_is(tmp_path: Path, monkeypatch: py
         await begin(process)
         answer: Any = _Answer()
         watcher = asyncio.create_task(
-            app._Watcher(process.feed, process.engine, answer, b"/elsewhere", bytes).run(None)
+            app._Watcher(process.feed, process.engine, answer, b"/elsewhere", Principal).run(None)
         )
         await answer.until(b"\n\n:\n\n")
         await process.mkdir("a")
@@ -497,7 +498,7 @@ def test_who_is_far_behind_lets_others_work_and_hears_how_far_it_is(
             await process.mkdir(name)
         assert await process.names(first) == list("abcdefgh")
         answer: Any = _Answer()
-        watcher = app._Watcher(process.feed, process.engine, answer, b"/elsewhere", bytes)
+        watcher = app._Watcher(process.feed, process.engine, answer, b"/elsewhere", Principal)
         watching = asyncio.create_task(watcher.run(position_of(first, process.engine.history)))
         await answer.until(b"\n\n")
         assert answer.data.count(b"id: ") < 8
