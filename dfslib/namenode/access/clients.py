@@ -41,6 +41,7 @@ log = logging.getLogger("dfs.access")
 T = TypeVar("T")
 
 HOW: Final = "run `dfs login HOST`; over plain HTTP, send `Authorization: Bearer TOKEN`"
+_REVOKED: Final = f"this token was revoked; {HOW}"
 _READ_ONLY: Final = "the token is read-only"
 DISABLED: Final = "its user is disabled or was removed: ask an administrator"
 _NO_LINK: Final = "this link is wrong or has ended: ask its sender for a new one"
@@ -157,7 +158,8 @@ class Clients:
                 share = self.share_of(txn, who)
                 return replace(self._maker(txn, share), rights=Rights.READ, scope=Scope.at(share.path), link=share.id)
             try:
-                self.require_valid(txn, who)
+                if not who.token:
+                    self.require_valid(txn, who)
                 return replace(self._current(txn, who), rights=Rights.READ)
             except NoToken as error:  # a 401 would ask the client to log in to the datanode
                 raise AccessDenied(error.message) from None
@@ -246,18 +248,24 @@ class Clients:
             if self._needs_token(txn):
                 raise NoToken(f"this cluster requires a token; {HOW}")
             return
-        known = find_token(txn, who.token)
-        if known is None:
-            raise NoToken(f"this token was revoked; {HOW}")
-        if self._has_expired(known):
-            raise NoToken(f"this token has expired; {HOW}")
+        known = self._unexpired(txn, who.token)
+        if known.account != who.account:  # an approved login chooses its id, and can take that of a revoked token
+            raise NoToken(_REVOKED)
         if who.account:
             _require_covered(_of_enabled(txn, known), who)
 
+    def _unexpired(self, txn: ReadTxn, token_id: str) -> TokenRecord:
+        """Return the record of a token. Raises NoToken if it was revoked or has expired."""
+        known = find_token(txn, token_id)
+        if known is None:
+            raise NoToken(_REVOKED)
+        if self._has_expired(known):
+            raise NoToken(f"this token has expired; {HOW}")
+        return known
+
     def _current(self, txn: ReadTxn, who: Principal) -> Principal:
-        """Return the current rights of a client whose token, if it has one, is valid. Raises NoToken."""
-        known = find_token(txn, who.token) if who.token else None
-        return ANYBODY if known is None else _of_enabled(txn, known)
+        """Return the current rights of the client's token, if it has one. Raises NoToken."""
+        return _of_enabled(txn, self._unexpired(txn, who.token)) if who.token else ANYBODY
 
     def check(self, who: Principal) -> None:
         """Raise NoToken if `who` lacks a required token, or if its token is now revoked or expired."""

@@ -13,6 +13,7 @@ from dfslib.errors import NoToken, RightsChanged
 from dfslib.model import Rights, UserRole
 from dfslib.namenode.access.app import insert_token
 from dfslib.namenode.access.clients import Clients
+from dfslib.namenode.access.logins.records import start_login
 from dfslib.namenode.access.principal_cache import PrincipalCache
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import ANYBODY
@@ -21,6 +22,7 @@ from dfslib.namenode.operations.scope import WHOLE, Scope
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.system import EXECUTOR
 from dfslib.security.keys import root_of
+from dfslib.security.tokens import Token
 from dfslib.tree import keys, users
 from dfslib.tree.accounts import NewUser, create_user
 from dfslib.tree.create import make_root
@@ -80,6 +82,18 @@ def test_a_request_in_progress_fails_only_if_its_user_has_lost_a_right():
     world.set("ann", directories=())
     with pytest.raises(RightsChanged):
         world.stat(second, "/home/ann")
+
+
+def test_a_login_with_the_id_of_a_revoked_token_does_not_revive_its_sessions():
+    world = World()
+    world.add("ann")
+    wanted = TokenRecord("", b"", Rights.ADMIN, (), 1)
+    mount = world.clients.who(world.change(lambda txn: insert_token(txn, wanted, Random(1), 1)[0]))
+    world.change(lambda txn: delete_token(txn, mount.token))
+    world.change(lambda txn: start_login(txn, users.get_user(txn, "ann"), Token(mount.token, b"chosen"), "", 100, 1))
+    assert not world.clients.is_valid(mount)
+    with pytest.raises(NoToken, match="revoked"):
+        world.stat(mount, "/")
 
 
 def test_a_members_token_never_counts_as_an_admins():
