@@ -31,6 +31,7 @@ from dfslib.mount.process.lifecycle import SuccessorOf, run_mount
 from dfslib.mount.process.mounts import MountSettings
 from dfslib.runtime import held_signals
 from dfslib.runtime.local_sockets import folders_of_mount
+from dfslib.runtime.logins import sudo_user
 from dfslib.runtime.logs import configure_logging
 from dfslib.runtime.redaction import RedactingFormatter
 from dfslib.runtime.shown_token import ShownToken, token_of_file
@@ -160,7 +161,15 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
             settings = settings._replace(url=settings.url.replace("http:", "https:"))
     if settings.token is None:
         ShownToken()
-    return settings._replace(kernel_options=tuple(kernel_options))
+    return settings._replace(kernel_options=tuple(kernel_options), person=_person(settings))
+
+
+def _person(settings: MountSettings) -> tuple[int, int] | None:
+    """Return the ids of the person who mounts, or None for root. With a token file, sudo may mount for anybody."""
+    if os.geteuid() != 0:
+        return os.geteuid(), os.getegid()
+    caller = sudo_user() if settings.token is None else None
+    return None if caller is None else (caller.pw_uid, caller.pw_gid)
 
 
 def _data_url(value: str) -> str:

@@ -423,6 +423,11 @@ class VFS:
         return self._session.read_only
 
     @property
+    def is_member(self) -> bool:
+        """Whether the mount's token belongs to a user who is not an admin."""
+        return self._session.is_member
+
+    @property
     def volume(self) -> JoinedVolume | None:
         """The volume that the session has joined."""
         return self._session.volume

@@ -65,7 +65,7 @@ def make_folder() -> Path:
 
 def _own_folder() -> Path:
     folder = config_folder()
-    if _sudo_user() is not None and _owner(folder) != 0:
+    if sudo_user() is not None and _owner(folder) != 0:
         # `sudo -E` keeps the caller's home. Files that root left there would lock the caller out of the folder.
         folder = Path(pwd.getpwuid(0).pw_dir, ".config", "dfs")
     return folder / "tokens"
@@ -77,7 +77,7 @@ def find(url: str) -> Login | None:
     Under sudo, return the newer of root's login and the invoking user's.
     """
     found = [_read(file_of(url))]
-    if (caller := _sudo_user()) is not None:
+    if (caller := sudo_user()) is not None:
         for folder in (config_folder(), Path(caller.pw_dir, ".config", "dfs")):
             with contextlib.suppress(PermissionError):  # root cannot read a home on NFS
                 found.append(_read(folder / "tokens" / _file_name(url), caller.pw_uid))
@@ -168,7 +168,7 @@ def _read(path: Path, owner: int | None = None) -> tuple[int, Login] | None:
         return None
 
 
-def _sudo_user() -> pwd.struct_passwd | None:
+def sudo_user() -> pwd.struct_passwd | None:
     """Return the user who ran this process as root through sudo."""
     uid = os.environ.get("SUDO_UID", "")
     if os.name != "posix" or os.geteuid() != 0 or not uid.isdecimal() or int(uid) == 0:

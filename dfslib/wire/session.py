@@ -164,7 +164,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
 
     If `restarted`, the namenode has lost the session's open files and locks, and the mount must reclaim them first.
     `rights` are those of the mount's token. `lease_s` is the duration of read leases, or 0 if there are none. `reserve`
-    is the space grant, as in `Nodes`.
+    is the space grant, as in `Nodes`. With `is_member`, the token belongs to a user who is not an admin.
     """
 
     session: str
@@ -176,6 +176,7 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=0):
     lease_s: float = 0.0
     reserve: int | None = None
     volume: JoinedVolume | None = None
+    is_member: bool = False
 
 
 # ---------------------------------------------------------------------------------------------- operations

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import os
+import pwd
+import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
 import requests
 
 from tests.cluster.harness.admin_token import administering
@@ -73,6 +76,30 @@ def test_a_mount_loses_and_gains_directories_with_its_user(
         dfs.enable_user("ann")
         wait_until(lambda: not fails(os.pread, own, 10, 0), "the open file works again")
         assert os.pread(own, 10, 0) == b"one two"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to act as another local user")
+def test_a_members_mount_works_for_a_person_with_another_local_uid(
+    make_cluster: MakeCluster, make_mount: MakeMount, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, person = make_cluster(1), pwd.getpwnam("nobody")
+    with administering(cluster) as dfs:
+        dfs.add_group("design", directories=["/teams/design"])
+        ann = dfs.add_user("ann", groups=["design"])
+        dfs.write_bytes("/teams/design/private", DATA)
+        dfs.chmod("/teams/design/private", 0o600)
+        monkeypatch.setenv("DFS_TOKEN", dfs.create_token(user="ann").token)
+        monkeypatch.setenv("SUDO_UID", str(person.pw_uid))
+        top = make_mount(cluster.url).path
+
+        def works(script: str) -> bool:
+            ids = {"user": person.pw_uid, "group": person.pw_gid, "extra_groups": []}
+            return subprocess.run(["sh", "-c", script], cwd=top, timeout=DEADLINE_S, check=False, **ids).returncode == 0
+
+        assert works("echo text > home/ann/file && cp -p home/ann/file teams/design/")
+        assert dfs.stat("/teams/design/file").uid == ann.uid
+        assert not works("cat teams/design/private")
+        assert not works("chmod 644 teams/design/private")
 
 
 def test_an_export_follows_the_rights_of_a_mounts_user(

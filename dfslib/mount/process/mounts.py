@@ -48,6 +48,7 @@ class MountSettings(NamedTuple):
     """The settings of one mount.
 
     - `uid`, `gid`: the owner and group to show for all files.
+    - `person`: the local uid and gid of the person who mounts. A member's mount shows them unless `uid` is set.
     - `cache_bytes`: for `Mounts`, if this is the only mount.
     - `kernel_options`: keys of KERNEL_OPTIONS. Later ones override earlier ones.
     - `source`: the device name that mount(8) shows. Default: the URL.
@@ -87,6 +88,7 @@ class MountSettings(NamedTuple):
     lost_found: Path | None = None
     replaces: str | None = None
     data_url: str = ""
+    person: tuple[int, int] | None = None
 
 
 def default_binding() -> str:
@@ -286,6 +288,10 @@ class Mount:
         await vfs.start()
         if vfs.read_only:
             settings = settings._replace(kernel_options=(*settings.kernel_options, "ro"))
+        if vfs.is_member and settings.person is not None and settings.uid is None:
+            # The kernel does not know the member's ids and would refuse the person. The namenode checks every access.
+            uid, gid = settings.person
+            settings = settings._replace(uid=uid, gid=gid if settings.gid is None else settings.gid)
         tree = TreeWithExports(vfs, SYSTEM.clock, SYSTEM.chance, uses_pages=binding_name == "linux")
         try:
             if binding_name == "linux":

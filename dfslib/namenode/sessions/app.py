@@ -214,6 +214,7 @@ class SessionRoutes:
                 LEASE_S if session.leases.may_read else 0.0,
                 update.reserve,
                 None if session.use is None else self._volumes.joined(session.use),
+                who.is_member,
             )
         )
         self._sessions.connected(session, connection)

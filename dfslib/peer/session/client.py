@@ -213,6 +213,7 @@ class SessionClient:
         self._recovery: asyncio.Task[None] | None = None
         self._closing = False
         self._cluster_id = ""
+        self.is_member = False
         self.read_only = False
         """Whether the token allows only reading."""
         self.reserve: int | None = None
@@ -466,7 +467,7 @@ class SessionClient:
             await socket.close()
             raise
         self._socket, self._cluster_id = socket, first.cluster_id
-        self.read_only = first.rights is Rights.READ
+        self.read_only, self.is_member = first.rights is Rights.READ, first.is_member
         self.reserve, self.grace_s = first.reserve, first.grace_s
         self._lease_s, self._renewed_s = first.lease_s, -math.inf
         self._unreachable_log_due_s.clear()
