@@ -91,12 +91,14 @@ class VersionWorld(World):
         self.expect(await self.change(remove) or [])
 
     async def empty(self):
+        while await self.change(lambda txn: unlink.reap(txn, 3, self.now_ns)):
+            pass  # or a link in a removed tree would get its versions in the opposite order
         file = self.pick(FileType.FILE)[1]
 
         def truncate(txn):
-            place, held = next(records.scan_names(txn, file.ino), None), self.held_by(txn, file)
+            places, held = list(records.scan_names(txn, file.ino)), self.held_by(txn, file)
             keeping.truncate(txn, file.ino, 0, self.now_ns)
-            return [(place, 0, held)] if file.size else []
+            return [(place, 0, None if index else held) for index, place in enumerate(places) if file.size]
 
         self.expect(await self.change(truncate) or [])
 
