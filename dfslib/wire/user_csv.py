@@ -14,8 +14,8 @@ from dfslib.model import UserRole
 from dfslib.units import parse_size
 from dfslib.wire.users import NewUserRequest
 
-USERS_MAX: Final = 5000
-"""The users of one file are created in one transaction."""
+USERS_MAX: Final = 2000
+"""The users of one file are created in one transaction, for which all other changes wait."""
 BYTES_MAX: Final = 4 << 20
 _DELIMITERS: Final = ",;\t|"
 _ALIASES: Final = {
