@@ -94,12 +94,12 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     invocation.token = str  # no token, whatever is stored or set
     if not (args.user or args.sso or args.code) and sys.stdin.isatty():
         _ask_for_way(args, invocation)
-    code, role = None, ""
+    code, role, is_member = None, "", False
     if args.user or args.sso:
         logins.make_folder()
         token = user_login.with_password(args.user, invocation) if args.user else user_login.in_browser(invocation)
         login: Login | None = logins.Login(token.secret, is_admin=False, is_of_user=True)
-        role = token.description
+        role, is_member = token.description, not token.is_admin
     else:
         secret = read_secret(_PROMPT) if args.code is None else args.code.strip()
         if not secret:
@@ -110,6 +110,7 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
     if login is None:
         return
     try:
+        replaced = logins.find(urls[0]) if is_member else None
         logins.store(urls, login)
     except OSError as error:
         invocation.complain(f"cannot store the token: {describe(error)}")
@@ -119,6 +120,11 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         return
     if not invocation.quiet:
         invocation.line(f"logged in to {logins.as_typed(urls)}{' as an admin' if login.is_admin else role}")
+    if replaced is not None and replaced.is_admin:  # it may be the only one, and have never been shown
+        invocation.write_error(
+            "dfs: this replaces your admin token; for a new one, run on the namenode's host: "
+            "dfs token create --admin --data-dir FOLDER"
+        )
     for name in ("DFS_TOKEN", "DFS_TOKEN_FILE"):
         if os.environ.get(name):
             invocation.write_error(f"dfs: {name} is set and overrides this login: unset it")

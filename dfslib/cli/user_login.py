@@ -24,6 +24,7 @@ class UserLogin(NamedTuple):
 
     secret: str
     description: str
+    is_admin: bool
 
 
 def input_lines() -> list[str]:
@@ -98,4 +99,5 @@ def _open_browser(url: str) -> None:
 def _described(secret: str, token: TokenInfo) -> UserLogin:
     from dfslib.cli.tokens import validity
 
-    return UserLogin(secret, f" as {token.user}{' (admin)' if token.rights == 'admin' else ''} {validity(token)}")
+    is_admin = token.rights == "admin"
+    return UserLogin(secret, f" as {token.user}{' (admin)' if is_admin else ''} {validity(token)}", is_admin)

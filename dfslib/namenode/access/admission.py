@@ -161,10 +161,10 @@ class Authenticator:
         if _is_admin(who) or (self._policy.is_local(request) and not self.clients.had_admin()):
             return
         if who.token:
-            raise AccessDenied("managing tokens needs an admin token")
+            raise AccessDenied("managing users, groups and tokens needs an admin token")
         raise NoToken(
-            "managing tokens needs an admin token: run `dfs login HOST`, or on the namenode's host add `--data-dir` "
-            "with the folder of its metadata"
+            "managing users, groups and tokens needs an admin token: run `dfs login HOST`, or on the namenode's host "
+            "add `--data-dir` with the folder of its metadata"
         )
 
 

@@ -172,6 +172,13 @@ def test_commands_set_a_password_log_in_and_log_out(cluster, admin):
     assert call(url, "GET", "/login", **bearer(token)).json()["status"] == "unknown"
 
 
+def test_login_says_when_a_member_replaces_the_stored_admin_token(cluster, admin):
+    for role in ("admin", "member"):
+        logins.store([cluster.url], logins.Login(admin.create_token(rights="admin").token, is_admin=True))
+        done = ask(cluster.url, "login", "--user", add_person(admin, role=role), input=PASSWORD.encode())
+        assert (done.returncode, b"replaces your admin token" in done.stderr) == (0, role == "member")
+
+
 def test_only_a_login_with_the_code_approves_a_command(cluster, admin):
     name = add_person(admin)
     login, token = (bearer(one.token) for one in (admin.log_in(name, PASSWORD), admin.create_token(user=name)))
