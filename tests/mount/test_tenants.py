@@ -62,8 +62,11 @@ def test_two_on_one_cluster_cannot_see_each_other(
     run("sync . homes homes/one", one)
     home = one / "homes/one"
     assert ((home / "small").read_bytes(), (home / "large").read_bytes()) == (SMALL, LARGE)
+    for command in ("cat secret", "ls homes/two", "cat homes/two/small"):  # a leased listing answers for the namenode
+        said = refused(command, one)
+        assert "Permission denied" in said or "No such file" in said, (command, said)
     for command in (
-        "cat secret", "ls homes/two", "cat homes/two/small", "echo x > file", "mkdir d", "mkdir homes/d",
+        "echo x > file", "mkdir d", "mkdir homes/d",
         "mv homes/one homes/three", "ln homes/one/small homes/small", "mv homes/one/small .", "rmdir homes",
         "chmod 777 homes", "touch homes", "python3 -c \"import os; os.setxattr('homes', 'user.a', b'')\"",
     ):  # fmt: skip

@@ -197,7 +197,7 @@ async def test_an_older_copy_of_a_volume_is_taken_when_the_newer_one_is_gone(sce
         assert await scene.read(path) == data
 
 
-@scenario()
+@scenario(DFS_AUTO_SNAPSHOTS="false")
 async def test_compaction_leaves_a_file_its_copies_whose_neighbour_wants_fewer(scene: Scene) -> None:
     await sleep(3)
     files = {f"/f{number}": random.Random(number).randbytes(5000) for number in range(8)}

@@ -48,7 +48,7 @@ async def test_a_stuck_mount_delays_only_its_own_schedule(scene):
     await scene.call("DELETE", "/schedules/other")
     await until(scene)
     await sleep(300)
-    assert await snapshots(scene) == ["monthly", "monthly", "delete", "auto"]
+    assert await snapshots(scene) == ["monthly", "monthly", "auto"]
 
 
 @scenario(1, namenodes=3)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.simulation.cluster.test_clocks import jump
 from tests.simulation.harness.scenario import scenario
-from tests.simulation.history.test_automatic_snapshots import content, with_disks
+from tests.simulation.history.test_space import content, with_disks
 
 YEAR_S = 365 * 86400
 

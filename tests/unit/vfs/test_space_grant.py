@@ -29,7 +29,7 @@ async def leave_room(namenode: InProcess, vfs: VFS, room: int, monkeypatch: pyte
 
     monkeypatch.setattr(namenode._deferral, "admit", admit)
     monkeypatch.setattr(namenode.sessions, "_free_bytes", lambda: room)
-    monkeypatch.setattr(Reading, "space", lambda _: wire.SpaceAnswer(room, room, 0))
+    monkeypatch.setattr(Reading, "space", lambda *_: wire.SpaceAnswer(room, room, 0))
     namenode.sessions.send_nodes()
     await until(lambda: vfs._session.reserve is not None)
 
