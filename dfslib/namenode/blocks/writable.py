@@ -260,9 +260,11 @@ class WritableNodes:
         for block in () if ignores_streams else self._sent:
             for target in self._streams[block].keys() & pools.keys():
                 sent[pools[target]] += self._unreported(block)
+        for one in nodes:  # a datanode's figure lacks what the others on its file system have just stored
+            sent[one.pool] += one.taken
 
         def room(node: Datanode) -> int:
-            free = 0 if node.full or node.id in full else max(0, node.available_bytes - sent[node.pool])
+            free = 0 if node.full or node.id in full else max(0, node.available_bytes + node.taken - sent[node.pool])
             replicas = sharing[node.pool] if copies == REPLICATION_ALL else min(copies, sharing[node.pool])
             return (free + extra.get(node.id, 0)) // replicas
 
