@@ -221,7 +221,7 @@ def test_what_a_mount_does(cluster: Cluster, dfs: HttpNameNode, folder: str) -> 
 
     found = told(dfs, folder, lambda: asyncio.run(change()))
     assert [line.replace(folder, "") for line in found] == [
-        "changed /file", "created /made", "changed /made", "exchanged /made -> /file", "deleted /made",
+        "changed /file", "created /made", "changed /made", "exchanged /file -> /made", "deleted /made",
     ]  # fmt: skip
 
 
