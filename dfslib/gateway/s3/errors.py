@@ -44,6 +44,7 @@ _CODES: Final[dict[type[DfsError], str]] = {
     errors.NotADirectory: "KeyConflict",
     errors.NotEmpty: "BucketNotEmpty",
     errors.NotFound: "NoSuchKey",
+    errors.NoToken: "AccessDenied",
     errors.NotPermitted: "AccessDenied",
     errors.NotSupported: "NotImplemented",
     errors.QuotaExceeded: "QuotaExceeded",
