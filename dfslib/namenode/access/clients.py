@@ -71,7 +71,7 @@ class Clients:
         self._wall_ns = wall_ns
         self._demanded = demanded
         self.cache: Final = PrincipalCache(wall_ns)
-        """Whoever uses `for_files` must pass it the engine's commits."""
+        """A caller of `for_files` must pass the engine's commits to this cache."""
 
     def needs_token(self) -> bool:
         """Whether a client needs a token."""

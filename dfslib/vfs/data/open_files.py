@@ -414,7 +414,7 @@ class OpenFiles:
         return writer
 
     def has_flushed(self, number: Handle) -> bool:
-        """Do what `flush` does for a close if that needs no waiting, and return whether it is done."""
+        """Flush a closing handle if that needs no waiting, and return whether it is flushed."""
         handle = self._handles.get(number)
         if handle is None or handle.fenced is not None:
             return False

@@ -526,5 +526,5 @@ def test_who_is_bound_to_a_directory_hears_of_no_other(
     kind: Kind, path: bytes, old_path: bytes | None, seen: tuple[Kind, bytes, bytes | None] | None
 ) -> None:
     event = Event(kind, path, FileType.DIRECTORY, InodeId(7), 1, old_path, True, 3, 4, 5)
-    told = visibility.seen_from(event, b"/t/a")
-    assert (told and (told.kind, told.path, told.old_path)) == seen
+    visible = visibility.seen_from(event, b"/t/a")
+    assert (visible and (visible.kind, visible.path, visible.old_path)) == seen
