@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgspec
@@ -21,6 +22,7 @@ from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, create
 from dfslib.tree.lookup import is_in_tree, path_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
+from dfslib.wire.bucket_config import NO_CONFIG, BucketConfig
 from dfslib.wire.buckets import is_bucket_name
 
 BUCKETS: Final = b"buckets"
@@ -39,18 +41,19 @@ class Bucket(NamedTuple):
 
 
 class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
-    """Whether anyone may read the bucket without a key, and its CORS rules as the gateway encoded them.
+    """Whether anyone may read the bucket without a key, and its configuration.
 
     `opened` holds the permission bits that its directory gained when it was made public.
     """
 
     is_public: bool = False
-    cors: bytes = b""
     opened: int = 0
+    config: BucketConfig = NO_CONFIG
 
 
 _DEFAULTS: Final = BucketSettings()
-_decode_settings: Final = msgspec.msgpack.Decoder(BucketSettings).decode
+_decode_settings: Final = lru_cache(64)(msgspec.msgpack.Decoder(BucketSettings).decode)
+"""Cached, because most requests to a bucket read its settings, which may have many rules."""
 _decode_link: Final = msgspec.msgpack.Decoder(InodeId).decode
 
 
@@ -158,7 +161,7 @@ def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
         is_full = len(known) >= KEYS_MAX
         stale = [old for old in known if is_full and not is_in_tree(txn, InodeId(keys.state_id(old)))]
         if len(known) - len(stale) >= KEYS_MAX:
-            raise InvalidArgument(f"at most {KEYS_MAX} buckets can be public or have CORS rules")
+            raise InvalidArgument(f"at most {KEYS_MAX} buckets can be public or have a configuration")
         for old in stale:
             txn.delete(old)
     txn.put(key, records.encode(settings))

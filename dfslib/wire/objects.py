@@ -20,7 +20,9 @@ from typing import Annotated, Final
 import msgspec
 
 from dfslib.model import FILE_SIZE_MAX, NAME_MAX, Attr, BlockId, BlockRef, Extent, InodeId, NodeId
+from dfslib.wire.bucket_config import NO_CONFIG, BucketConfig
 from dfslib.wire.conditions import NO_CONDITIONS, Conditions
+from dfslib.wire.s3_actions import Action
 
 PARTS_MAX: Final = 10_000
 PART_BYTES_MAX: Final = 5 << 30
@@ -44,6 +46,8 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `is_exposed` says that the gateway listens on more than loopback. With a `user`, `token` is that user's password,
     and wrong ones count against the client's `address`. Versions and the audit log record that too. S3 leaves it out of
     reads, so that those of many hosts can share a batch.
+
+    `action` is that of the S3 request, which a bucket's policy must not deny for the name in the call.
     """
 
     key: str = ""
@@ -51,6 +55,7 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_exposed: bool = False
     user: str = ""
     address: str = ""
+    action: Action | None = None
 
     def __repr__(self) -> str:
         return f"<caller {self.key}>"  # keeps the token out of logs and tracebacks
@@ -225,7 +230,7 @@ class VerifyV2(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class GetCors(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """Get a bucket's CORS rules, or nothing if it does not exist. Returns `Value`."""
+    """Get a bucket's CORS rules, or nothing if it does not exist. Returns `Configured`."""
 
     bucket: str
 
@@ -318,6 +323,13 @@ class ListUploads(msgspec.Struct, frozen=True, array_like=True, tag=16):
     after_ino: int
 
 
+class GetConfig(msgspec.Struct, frozen=True, array_like=True, tag=40):
+    """Get the field `kind` of a bucket's configuration. Returns `Configured`."""
+
+    name: Name
+    kind: str
+
+
 # Changes
 
 
@@ -334,11 +346,12 @@ class DeleteBucket(msgspec.Struct, frozen=True, array_like=True, tag=21):
     name: Name
 
 
-class SetCors(msgspec.Struct, frozen=True, array_like=True, tag=22):
-    """Returns `Written`."""
+class Configure(msgspec.Struct, frozen=True, array_like=True, tag=22):
+    """Set the fields `kinds` of a bucket's configuration to those of `values`. Returns `Written`."""
 
     name: Name
-    rules: Annotated[bytes, msgspec.Meta(max_length=64 << 10)]
+    kinds: list[str]
+    values: BucketConfig
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True, tag=23):
@@ -415,9 +428,9 @@ class Abort(msgspec.Struct, frozen=True, array_like=True, tag=30):
 
 
 Check = GetSigningKey | VerifyV2 | GetCors
-Read = ListBuckets | FindBucket | Find | ListKeys | Prepare | ListParts | ListUploads
+Read = ListBuckets | FindBucket | Find | ListKeys | Prepare | ListParts | ListUploads | GetConfig
 Change = (
-    CreateBucket | DeleteBucket | SetCors | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
+    CreateBucket | DeleteBucket | Configure | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
     | Abort | SetAcl
 )  # fmt: skip
 Call = Check | Read | Change | FindMany | Pin
@@ -434,7 +447,12 @@ class FoundBucket(msgspec.Struct, frozen=True, array_like=True, tag=31):
     name: str
     created_ns: int
     is_public: bool = False
-    cors: bytes = b""
+
+
+class Configured(msgspec.Struct, frozen=True, array_like=True, tag=50):
+    """A bucket's configuration, with only the field that was requested."""
+
+    config: BucketConfig = NO_CONFIG
 
 
 class Buckets(msgspec.Struct, frozen=True, array_like=True, tag=32):
@@ -517,4 +535,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=38, gc=False):
     version: int = 0
 
 
-ObjectResult = Verdict | FoundBucket | Buckets | Found | FoundMany | Listing | Prepared | Parts | Uploads | Written
+ObjectResult = (
+    Verdict | FoundBucket | Buckets | Found | FoundMany | Listing | Prepared | Parts | Uploads | Written
+    | Configured
+)  # fmt: skip

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from dfslib.errors import DfsError
 from dfslib.gateway.node import Cluster
-from dfslib.gateway.s3 import acls, buckets, cors, listing, multipart, reading, writing
+from dfslib.gateway.s3 import acls, buckets, configuration, cors, listing, multipart, reading, writing
 from dfslib.gateway.s3.authentication import Authenticator
 from dfslib.gateway.s3.documents import document, fields
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
@@ -24,53 +24,57 @@ from dfslib.transfer.body import require_whole_body, send_continue
 from dfslib.transfer.http_errors import close_if_body_is_unread
 from dfslib.wire import routes
 from dfslib.wire.objects import Caller
+from dfslib.wire.s3_actions import Action
 
 log = logging.getLogger("dfs.s3")
 
 _Operation = Callable[[Cluster, Request], Awaitable[web.StreamResponse]]
 _REQUEST_ID: Final = "x-amz-request-id"
 
-_ON_BUCKETS: Final[dict[tuple[str, str], _Operation]] = {
-    ("GET", ""): listing.list_objects,
-    ("HEAD", ""): buckets.head,
-    ("PUT", ""): buckets.create,
-    ("DELETE", ""): buckets.delete,
-    ("GET", "versions"): listing.list_versions,
-    ("GET", "uploads"): listing.list_uploads,
-    ("GET", "location"): buckets.get_location,
-    ("GET", "versioning"): buckets.get_versioning,
-    ("GET", "acl"): acls.get_acl,
-    ("PUT", "acl"): acls.put_bucket_acl,
-    ("GET", "cors"): cors.get_cors,
-    ("PUT", "cors"): cors.put_cors,
-    ("DELETE", "cors"): cors.delete_cors,
-    ("POST", "delete"): writing.delete_objects,
+_ON_BUCKETS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
+    ("GET", ""): (listing.list_objects, Action.LIST_BUCKET),
+    ("HEAD", ""): (buckets.head, Action.LIST_BUCKET),
+    ("PUT", ""): (buckets.create, Action.CREATE_BUCKET),
+    ("DELETE", ""): (buckets.delete, Action.DELETE_BUCKET),
+    ("GET", "versions"): (listing.list_versions, Action.LIST_BUCKET_VERSIONS),
+    ("GET", "uploads"): (listing.list_uploads, Action.LIST_BUCKET_MULTIPART_UPLOADS),
+    ("GET", "location"): (buckets.get_location, Action.GET_BUCKET_LOCATION),
+    ("GET", "versioning"): (buckets.get_versioning, Action.GET_BUCKET_VERSIONING),
+    ("GET", "acl"): (acls.get_acl, Action.GET_BUCKET_ACL),
+    ("PUT", "acl"): (acls.put_bucket_acl, Action.PUT_BUCKET_ACL),
+    ("GET", "cors"): (cors.get_cors, Action.GET_BUCKET_CORS),
+    ("PUT", "cors"): (cors.put_cors, Action.PUT_BUCKET_CORS),
+    ("DELETE", "cors"): (cors.delete_cors, Action.PUT_BUCKET_CORS),
+    ("GET", "tagging"): (configuration.get_tags, Action.GET_BUCKET_TAGGING),
+    ("PUT", "tagging"): (configuration.put_tags, Action.PUT_BUCKET_TAGGING),
+    ("DELETE", "tagging"): (configuration.delete_tags, Action.PUT_BUCKET_TAGGING),
+    ("POST", "delete"): (writing.delete_objects, Action.DELETE_OBJECT),
 }
-_ON_OBJECTS: Final[dict[tuple[str, str], _Operation]] = {
-    ("GET", ""): reading.get_object,
-    ("HEAD", ""): reading.get_object,
-    ("PUT", ""): writing.put_object,
-    ("DELETE", ""): writing.delete_object,
-    ("GET", "attributes"): reading.get_attributes,
-    ("GET", "tagging"): reading.get_tagging,
-    ("PUT", "tagging"): writing.put_tagging,
-    ("DELETE", "tagging"): writing.delete_tagging,
-    ("GET", "acl"): acls.get_acl,
-    ("PUT", "acl"): acls.put_object_acl,
-    ("POST", "uploads"): multipart.create,
-    ("PUT", "uploadId"): multipart.put_part,
-    ("POST", "uploadId"): multipart.complete,
-    ("GET", "uploadId"): multipart.list_parts,
-    ("DELETE", "uploadId"): multipart.abort,
+_ON_OBJECTS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
+    ("GET", ""): (reading.get_object, Action.GET_OBJECT),
+    ("HEAD", ""): (reading.get_object, Action.GET_OBJECT),
+    ("PUT", ""): (writing.put_object, Action.PUT_OBJECT),
+    ("DELETE", ""): (writing.delete_object, Action.DELETE_OBJECT),
+    ("GET", "attributes"): (reading.get_attributes, Action.GET_OBJECT_ATTRIBUTES),
+    ("GET", "tagging"): (reading.get_tagging, Action.GET_OBJECT_TAGGING),
+    ("PUT", "tagging"): (writing.put_tagging, Action.PUT_OBJECT_TAGGING),
+    ("DELETE", "tagging"): (writing.delete_tagging, Action.DELETE_OBJECT_TAGGING),
+    ("GET", "acl"): (acls.get_acl, Action.GET_OBJECT_ACL),
+    ("PUT", "acl"): (acls.put_object_acl, Action.PUT_OBJECT_ACL),
+    ("POST", "uploads"): (multipart.create, Action.PUT_OBJECT),
+    ("PUT", "uploadId"): (multipart.put_part, Action.PUT_OBJECT),
+    ("POST", "uploadId"): (multipart.complete, Action.PUT_OBJECT),
+    ("GET", "uploadId"): (multipart.list_parts, Action.LIST_MULTIPART_UPLOAD_PARTS),
+    ("DELETE", "uploadId"): (multipart.abort, Action.ABORT_MULTIPART_UPLOAD),
 }
-"""The operations, by method and by the parameter that selects them."""
-_UNSUPPORTED: Final = frozenset({
+"""The operations and their actions, by method and by the parameter that selects them."""
+_SUBRESOURCES: Final = frozenset({
     "abac", "accelerate", "analytics", "encryption", "intelligent-tiering", "inventory", "legal-hold", "lifecycle",
     "logging", "metadataConfiguration", "metadataTable", "metrics", "notification", "object-lock",
     "ownershipControls", "policy", "policyStatus", "publicAccessBlock", "replication", "requestPayment", "restore",
     "retention", "select", "session", "torrent", "website",
-})  # fmt: skip
-_SUBRESOURCES: Final = _UNSUPPORTED | {name for _, name in (*_ON_BUCKETS, *_ON_OBJECTS) if name}
+}).union(name for _, name in (*_ON_BUCKETS, *_ON_OBJECTS) if name)  # fmt: skip
+"""The parameters that select an operation of S3. One that DFS lacks gets 501."""
 _PLAIN_PARAMETERS: Final = frozenset({"x-id", "versionId", "AWSAccessKeyId", "Expires", "Signature"})
 """A change with any other parameter is refused: it may be an operation that S3 has gained, and not a plain PUT."""
 
@@ -115,21 +119,20 @@ class S3App:
         if (method, selector) == ("POST", "") and name.bucket and not name.key:
             return await post_object(cluster, self._authenticator, request)
         await self._authenticator.authenticate(request)
-        if method not in routes.SAFE_METHODS:
-            if not request.caller.key:
-                raise S3Error("AccessDenied", "the request is not signed: create a key with `dfs s3 key create`")
-            request.caller = Caller(request.caller.key, address=request.http.remote or "")
+        is_change = method not in routes.SAFE_METHODS
+        if is_change and not request.caller.key:
+            raise S3Error("AccessDenied", "the request is not signed: create a key with `dfs s3 key create`")
         require_supported(request.headers)
         writing.require_null_version(request.query.get("versionId"))
-        operation: _Operation | None
-        if not name.bucket:
-            operation = buckets.list_buckets if (method, selector, name.key) == ("GET", "", b"") else None
-        else:
-            operation = (_ON_OBJECTS if name.key else _ON_BUCKETS).get((method, selector))
-        if operation is None:
+        if not name.bucket and (method, selector, name.key) == ("GET", "", b""):
+            return await buckets.list_buckets(cluster, request)
+        if not name.bucket or (route := (_ON_OBJECTS if name.key else _ON_BUCKETS).get((method, selector))) is None:
             if selector:
                 raise not_implemented(f"{method} with the parameter {selector}")
             raise S3Error("MethodNotAllowed", f"{method} is not allowed on this resource")
+        operation, action = route
+        address = (request.http.remote or "") if is_change else ""
+        request.caller = Caller(request.caller.key, address=address, action=action)
         return await operation(cluster, request)
 
     def _health(self, request: Request) -> web.Response:

@@ -11,31 +11,19 @@ from aiohttp import web
 
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3.bodies import read_document
+from dfslib.gateway.s3.configuration import get_config, set_config
 from dfslib.gateway.s3.documents import document, element, fields, malformed
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.request import Request, parse_number
 from dfslib.wire import objects as wire
-from dfslib.wire.answers import Value
+from dfslib.wire.bucket_config import CORS_RULES_MAX, CorsRule
 
 _METHODS: Final = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE"})
-_RULES_MAX: Final = 100
 _BYTES_MAX: Final = 64 << 10
 _LISTS: Final = ("AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader")
 
 
-class _Rule(msgspec.Struct, frozen=True, array_like=True):
-    origins: list[str]
-    methods: list[str]
-    headers: list[str]
-    exposed: list[str]
-    max_age_s: int | None
-    id: str | None
-
-
-_decode: Final = msgspec.msgpack.Decoder(list[_Rule]).decode
-
-
-def _parse_rule(rule: Element) -> _Rule:
+def _parse_rule(rule: Element) -> CorsRule:
     origins, methods, headers, exposed = ([(one.text or "").strip() for one in rule.iterfind(tag)] for tag in _LISTS)
     if not origins or not methods:
         raise malformed("each rule needs an AllowedOrigin and an AllowedMethod")
@@ -45,25 +33,25 @@ def _parse_rule(rule: Element) -> _Rule:
         raise S3Error("InvalidRequest", "origins and header names must be ASCII, with at most one *")
     age = rule.findtext("MaxAgeSeconds")
     max_age_s = None if age is None else parse_number(age.strip(), "MaxAgeSeconds")
-    return _Rule(origins, methods, headers, exposed, max_age_s, rule.findtext("ID"))
+    return CorsRule(origins, methods, headers, exposed, max_age_s, rule.findtext("ID"))
 
 
 async def put_cors(cluster: Cluster, request: Request) -> web.Response:
     listed = (await read_document(request, "CORSConfiguration")).findall("CORSRule")
-    rules = msgspec.msgpack.encode([_parse_rule(rule) for rule in listed[: _RULES_MAX + 1]])
-    if not 0 < len(listed) <= _RULES_MAX or len(rules) > _BYTES_MAX:
-        raise malformed(f"it must have 1 to {_RULES_MAX} rules in at most {_BYTES_MAX} bytes")
-    await cluster.namenode.call(request.caller, wire.SetCors(request.name, rules), wire.Written)
+    rules = [_parse_rule(rule) for rule in listed[: CORS_RULES_MAX + 1]]
+    if not 0 < len(listed) <= CORS_RULES_MAX or len(msgspec.msgpack.encode(rules)) > _BYTES_MAX:
+        raise malformed(f"it must have 1 to {CORS_RULES_MAX} rules in at most {_BYTES_MAX} bytes")
+    await set_config(cluster, request, cors=rules)
     return web.Response()
 
 
 async def delete_cors(cluster: Cluster, request: Request) -> web.Response:
-    await cluster.namenode.call(request.caller, wire.SetCors(request.name, b""), wire.Written)
+    await set_config(cluster, request, cors=None)
     return web.Response(status=204)
 
 
 async def get_cors(cluster: Cluster, request: Request) -> web.Response:
-    stored = (await cluster.namenode.call(request.caller, wire.FindBucket(request.name), wire.FoundBucket)).cors
+    stored = (await get_config(cluster, request, "cors")).cors
     if not stored:
         raise S3Error("NoSuchCORSConfiguration", "the bucket has no CORS rules")
     rules = (
@@ -77,7 +65,7 @@ async def get_cors(cluster: Cluster, request: Request) -> web.Response:
             ),
             fields(MaxAgeSeconds=rule.max_age_s),
         )
-        for rule in _decode(stored)
+        for rule in stored
     )
     return document("CORSConfiguration", *rules)
 
@@ -89,8 +77,10 @@ async def cors_headers(cluster: Cluster, request: Request) -> dict[str, str]:
     wanted = [
         one.strip().lower() for one in headers.get("Access-Control-Request-Headers", "").split(",") if one.strip()
     ]
-    stored = (await cluster.namenode.call(wire.ANONYMOUS, wire.GetCors(request.name.bucket), Value)).value
-    for rule in _decode(stored) if stored and "".join([origin, *wanted]).isascii() else ():
+    stored = (
+        await cluster.namenode.call(wire.ANONYMOUS, wire.GetCors(request.name.bucket), wire.Configured)
+    ).config.cors
+    for rule in stored if stored and "".join([origin, *wanted]).isascii() else ():
         if (
             method in rule.methods
             and _matches(origin, rule.origins)

@@ -129,16 +129,17 @@ def tags_in_header(headers: Mapping[str, str]) -> dict[str, str]:
     return _checked_tags(parse_qsl(text, keep_blank_values=True, errors="surrogateescape")) if text else {}
 
 
-def tags_in_document(tagging: Element) -> dict[str, str]:
+def tags_in_document(tagging: Element, most: int = _TAGS_MAX) -> dict[str, str]:
     if tagging.find("TagSet") is None:
         raise malformed("it has no TagSet")
-    return _checked_tags((tag.findtext("Key", ""), tag.findtext("Value", "")) for tag in tagging.iterfind("TagSet/Tag"))
+    listed = tagging.iterfind("TagSet/Tag")
+    return _checked_tags(((tag.findtext("Key", ""), tag.findtext("Value", "")) for tag in listed), most)
 
 
-def _checked_tags(given: Iterable[tuple[str, str]]) -> dict[str, str]:
+def _checked_tags(given: Iterable[tuple[str, str]], most: int = _TAGS_MAX) -> dict[str, str]:
     pairs = list(given)
-    if len(pairs) > _TAGS_MAX or len(dict(pairs)) < len(pairs):
-        raise S3Error("InvalidTag", f"an object can have at most {_TAGS_MAX} tags, each with a different key")
+    if len(pairs) > most or len(dict(pairs)) < len(pairs):
+        raise S3Error("InvalidTag", f"there can be at most {most} tags, each with a different key")
     for key, value in pairs:
         if not key or len(key) > _TAG_LENGTHS[0] or len(value) > _TAG_LENGTHS[1] or not is_utf8(key + value):
             raise S3Error(

@@ -26,6 +26,7 @@ from dfslib.tree.tokens import TokenRecord, find_token
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import objects as wire
 from dfslib.wire.answers import Value
+from dfslib.wire.bucket_config import BucketConfig
 from dfslib.wire.webdav import DavCall
 
 _PUBLIC: Final = Principal(rights=Rights.READ, user=ANYONE, is_trusted=True)
@@ -83,10 +84,10 @@ class Callers:
             return _PUBLIC
         raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
 
-    def check(self, caller: wire.Caller, call: wire.Check) -> Value | wire.Verdict:
+    def check(self, caller: wire.Caller, call: wire.Check) -> Value | wire.Verdict | wire.Configured:
         """Answer a call that a gateway makes before it knows its client. Raises UnknownKey, AccessDenied."""
         if isinstance(call, wire.GetCors):
-            return Value(self._settings(call.bucket).cors)
+            return wire.Configured(BucketConfig(cors=self._settings(call.bucket).config.cors))
         secret = self._engine.read(partial(self._key, caller))[0].s3_secret
         if isinstance(call, wire.VerifyV2):
             expected = (signature_v2(secret, text) for text in call.texts)

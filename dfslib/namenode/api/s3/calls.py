@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dfslib.errors import InvalidArgument, NoSuchBucket, NotFound
-from dfslib.namenode.api.s3 import changes, queries
+from dfslib.namenode.api.s3 import changes, configuration, queries
 from dfslib.namenode.api.s3.listing import ListKeys
 from dfslib.namenode.files.service import FileService
 from dfslib.namenode.operations.by_path.changes import Delete
@@ -25,6 +25,8 @@ def query_of(call: object, who: Principal) -> Query[Any]:
             return ListKeys(place_of(name.directory, any_entry), call)
         case wire.FindBucket(name):
             return queries.FindBucket(place_of(wire.Name(name.bucket), any_entry))
+        case wire.GetConfig(name, kind):
+            return configuration.GetConfig(place_of(wire.Name(name.bucket), any_entry), kind, who)
         case wire.ListBuckets():
             return queries.ListBuckets(place_of(wire.tree_name(()), any_entry), call, who.scope)
         case wire.ListParts(name):
@@ -54,8 +56,8 @@ def operation_of(call: object, who: Principal) -> Operation:
             return changes.SetTags(place_of(name, existing_object), tags)
         case wire.SetAcl(name, acl):
             return changes.SetAcl(place_of(name, existing_object), acl)
-        case wire.SetCors(name, rules):
-            return changes.SetCors(place_of(wire.Name(name.bucket), any_entry), rules)
+        case wire.Configure(name, kinds, values):
+            return configuration.Configure(place_of(wire.Name(name.bucket), any_entry), kinds, values, who)
         case wire.DeleteBucket(name):
             return changes.DeleteBucket(place_of(wire.Name(name.bucket), any_entry), who.scope)
         case wire.CreateBucket(name, is_public):

@@ -14,7 +14,7 @@ from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
 from dfslib.namenode.operations.scope import Scope
-from dfslib.security.modes import READ, SEARCH, WRITE, may, require
+from dfslib.security.modes import READ, SEARCH, may, require
 from dfslib.tree import buckets, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
 from dfslib.tree.descriptions import OBJECT, describe, encode_description, is_marker
@@ -80,18 +80,6 @@ def _require_no_objects(txn: ReadTxn, top: InodeId) -> None:
             is_plain = dentry.type is FileType.DIRECTORY and not is_marker(txn, dentry.ino)
             if not is_plain or len(directories) >= _EMPTY_DIRECTORIES_MAX:
                 raise NotEmpty("the bucket is not empty")
-
-
-class SetCors(PathOperation, frozen=True):
-    action = "set-cors"
-
-    rules: bytes
-
-    def run(self, txn: Txn, now_ns: int) -> Done:
-        top = self.place.attr(txn)
-        require(user_of(txn), top, WRITE)
-        buckets.put_settings(txn, top.ino, replace(buckets.get_settings(txn, top.ino), cors=self.rules))
-        return Done(None)
 
 
 class PutMarker(PathOperation, frozen=True):

@@ -64,7 +64,7 @@ class FindBucket(Query[wire.FoundBucket], frozen=True):
         bucket = get_bucket(txn, self.place.target.bucket)
         require(user_of(txn), bucket.attr, SEARCH)
         settings = buckets.get_settings(txn, bucket.attr.ino)
-        return wire.FoundBucket(bucket.name, _created_ns(bucket), settings.is_public, settings.cors)
+        return wire.FoundBucket(bucket.name, _created_ns(bucket), settings.is_public)
 
 
 class Find(Query[wire.Found], frozen=True):

@@ -1,0 +1,114 @@
+"""Gets and sets a bucket's configuration, for gateways and for the HTTP API. KINDS says how each field is treated."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from dfslib.errors import AccessDenied, InvalidArgument
+from dfslib.namenode.operations.by_path.changes import PathOperation
+from dfslib.namenode.operations.by_path.literal import get_bucket
+from dfslib.namenode.operations.principal import Principal
+from dfslib.security.modes import SEARCH, WRITE, require
+from dfslib.tree import buckets, records
+from dfslib.tree.buckets import Bucket
+from dfslib.tree.operations.operation import Done, Query, unrestricted
+from dfslib.tree.operations.places import ByPath
+from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.wire import objects as wire
+from dfslib.wire.bucket_config import BucketConfig
+
+_BYTES_MAX: Final = 512 << 10
+"""For a bucket's whole configuration, which must fit into a frame."""
+
+
+class Setter(enum.Enum):
+    """Which clients may set a kind of configuration. Each needs the whole bucket in its scope."""
+
+    WRITER = enum.auto()
+    """Any that may write in the bucket's directory."""
+    OWNER = enum.auto()
+    """Root and the directory's owner."""
+    MANAGER = enum.auto()
+    """An OWNER whose scope begins above the bucket, unlike that of a key for this one bucket."""
+
+
+class Configuring(NamedTuple):
+    """A change of a bucket's configuration from `old` to `new`, which is already stored."""
+
+    bucket: Bucket
+    old: BucketConfig
+    new: BucketConfig
+    who: Principal
+    now_ns: int
+
+
+class Kind(NamedTuple):
+    """A field of BucketConfig. `apply` raises DfsError to refuse a new value, and writes what follows from it."""
+
+    setter: Setter
+    apply: Callable[[Txn, Configuring], None] = lambda _txn, _change: None
+
+
+KINDS: Final = {
+    "cors": Kind(Setter.WRITER),
+    "tags": Kind(Setter.WRITER),
+}
+"""By field name, in the order in which several are applied."""
+
+
+def require_setter(who: Principal, bucket: Bucket, setter: Setter) -> None:
+    """Raise AccessDenied unless a client, which has the bucket in its scope, is this kind of setter."""
+    if setter is Setter.WRITER:
+        require(who.user, bucket.attr, WRITE)
+    elif who.user is not None and who.user.uid != bucket.attr.uid:
+        raise AccessDenied("only the owner of the bucket's directory and root may change this setting")
+    elif setter is Setter.MANAGER and who.scope.is_limited and bucket.path in who.scope.directories:
+        raise AccessDenied("a key that is limited to this bucket cannot change who has access: use one for /buckets")
+
+
+def configure(txn: Txn, bucket: Bucket, kinds: list[str], values: BucketConfig, who: Principal, now_ns: int) -> None:
+    """Set these fields of a bucket's configuration to those of `values`. Raises AccessDenied, InvalidArgument."""
+    if unknown := [name for name in kinds if name not in KINDS]:
+        raise InvalidArgument(f"a bucket has no setting {unknown[0]!r:.60}: use {', '.join(KINDS)}")
+    chosen = [kind for name, kind in KINDS.items() if name in kinds]
+    for kind in chosen:
+        require_setter(who, bucket, kind.setter)
+    txn, settings = unrestricted(txn), buckets.get_settings(txn, bucket.attr.ino)
+    new = replace(settings.config, **{name: getattr(values, name) for name in kinds})
+    if len(records.encode(new)) > _BYTES_MAX:
+        raise InvalidArgument(f"a bucket's configuration can have at most {_BYTES_MAX} bytes: remove some rules")
+    buckets.put_settings(txn, bucket.attr.ino, replace(settings, config=new))
+    for kind in chosen:
+        kind.apply(txn, Configuring(bucket, settings.config, new, who, now_ns))
+
+
+class Configure(PathOperation, frozen=True):
+    """Run `configure` on the bucket at `place`."""
+
+    action = "configure-bucket"
+
+    kinds: list[str]
+    values: BucketConfig
+    who: Principal
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        configure(txn, get_bucket(txn, self.place.target.bucket), self.kinds, self.values, self.who, now_ns)
+        return Done(None)
+
+
+class GetConfig(Query[wire.Configured], frozen=True):
+    """Return one field of a bucket's configuration."""
+
+    place: ByPath
+    kind: str
+    who: Principal
+
+    def read(self, txn: ReadTxn) -> wire.Configured:
+        bucket = get_bucket(txn, self.place.target.bucket)
+        require(self.who.user, bucket.attr, SEARCH)
+        config = buckets.get_settings(txn, bucket.attr.ino).config
+        return wire.Configured(BucketConfig(**{self.kind: getattr(config, self.kind)}))
