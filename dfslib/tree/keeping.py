@@ -63,7 +63,7 @@ class Keeper(msgspec.Struct):
     author: Author
     now_ns: int
     is_mount: bool
-    is_on: Callable[[ReadTxn], bool]
+    is_on: Callable[[Txn], bool]
     names: dict[InodeId, bytes] = {}
     """The names of directories that have been looked up. They may have changed since."""
     stamp: int | None = None

@@ -89,6 +89,7 @@ have entries.
 | `shc`               | Reading         | the clock of locks; it runs until the last lock has ended (lock_clock.py) |
 | `shh`               | Head            | the counters of history |
 | `shn`               | map             | the newest snapshot of each project; absent if there are no snapshots |
+| `shg`               | time            | the newest version that a full namenode disk has cost (space/losses.py) |
 | `shl`               | map             | recent history that was deleted to free space, by project (space/losses.py) |
 | `shf` generation    | position in `D` | a deleted snapshot whose rows are being freed |
 | `shp` ino           | (empty)         | a purged shadow file, which belongs to no row and is being freed |
@@ -153,6 +154,7 @@ GENERATION: Final = b"skreading"
 HISTORY_HEAD: Final = b"shh"
 NEWEST_SNAPSHOTS: Final = b"shn"
 LOSSES: Final = b"shl"
+VERSION_GAP: Final = b"shg"
 AUTOMATIC: Final = b"sha"
 LOCK_CLOCK: Final = b"shc"
 AGE_CLOCK: Final = b"Kc"

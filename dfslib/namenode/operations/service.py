@@ -158,7 +158,7 @@ class Service:
         audit: Audit | None = None,
         room: Room | None = None,
         durability: Durability | None = None,
-        keeps_versions: Callable[[ReadTxn], bool] = lambda _: False,
+        keeps_versions: Callable[[Txn], bool] = lambda _: False,
     ) -> None:
         """Create the service. Without a `gate`, every client may do everything.
 

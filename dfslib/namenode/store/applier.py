@@ -28,7 +28,7 @@ from dfslib.namenode.store.undo import UndoLog, past_commit
 from dfslib.namenode.store.views import Views
 from dfslib.runtime.disk import Disk
 from dfslib.runtime.executor import Executor
-from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, DamagedMetadata, ReadTxn, Summed, Writes
+from dfslib.tree.transactions.engine import CHECKSUMS, FORMAT, DamagedMetadata, ReadTxn, StoreSize, Summed, Writes
 from dfslib.tree.transactions.hash_chain import LINEAGE, OWN_KEYS, RUNS, Recorder, Step
 from dfslib.tree.transactions.memtable import EMPTY, Memtable
 
@@ -123,6 +123,14 @@ class Applier:
             return result
         finally:
             self.views.release(view)
+
+    def size(self) -> StoreSize:
+        """Return the size of LMDB's file, which lacks the commits in the memtable."""
+        with self.views.reading():
+            self.file.require_untouched()
+            stat, pages = self._env.stat(), self._env.info()["last_pgno"] + 1
+        used = stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+        return StoreSize(used * stat["psize"], (pages - used) * stat["psize"])
 
     def read_long(self, fn: Callable[[ReadTxn], T]) -> T:
         """Like `read`, but with an undo log instead of one LMDB snapshot (undo.py)."""

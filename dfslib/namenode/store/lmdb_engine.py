@@ -38,7 +38,7 @@ from dfslib.namenode.store.undo import UndoLog
 from dfslib.namenode.store.watchers import Watchers
 from dfslib.runtime.logs import event
 from dfslib.runtime.ports import Ports
-from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, Summed, Txn, Undecided, Watch, Writes
+from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, StoreSize, Summed, Txn, Undecided, Watch, Writes
 from dfslib.tree.transactions.hash_chain import RUN_BYTES
 from dfslib.tree.transactions.history import History
 
@@ -194,6 +194,13 @@ class LmdbEngine:
         if self._leader is not None:  # checked afterwards: this process may have been paused during the read
             self._require_leading()
         return result
+
+    def size(self) -> StoreSize:
+        self._require_open()
+        try:
+            return self._applier.size()
+        except DAMAGE as error:
+            raise self._report_damage(error) from error
 
     async def transact(self, fn: Callable[[Txn], T], by: object = None) -> T:
         with self._lock:

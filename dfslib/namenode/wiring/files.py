@@ -117,7 +117,8 @@ class Files:
         room = Room(engine, self.sessions, wall_ns)
         room.on_reclaimed.append(charges.refresh)
         followers = context.leadership and FollowerDisks(context.leadership.members, peers.tls, monotonic_s).steps_left
-        own_disk = OwnDisk(store.engine, partial(context.ports.disk.space, context.folder), wall_ns, followers)
+        disk_space = partial(context.ports.disk.space, context.folder)
+        own_disk = OwnDisk(store.engine, disk_space, store.engine.size, wall_ns, followers)
         undo = Undo(store.engine, context.ports.clock, own_disk, default=settings["DFS_AUTO_SNAPSHOTS"])
         service = Service(
             engine,
@@ -129,7 +130,7 @@ class Files:
             audit,
             room,
             SharedBlocks(blocks.unsynced, writer),
-            undo.may_keep,
+            undo.admit_version,
         )
         self.service = service
         exported = ExportedFiles(engine, peers.to_exporters, peers.tunnels.session, peers.exporters, trust, monotonic_s)

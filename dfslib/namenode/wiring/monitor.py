@@ -129,7 +129,7 @@ class Monitor:
             [(one.path.decode("utf-8", "replace"), one.problem) for one in overdue],
             freeing.count_queued(txn),
             [
-                Loss(_project_path(txn, project), one.files, one.size_bytes, one.snapshots)
+                Loss(_project_path(txn, project), one.files, one.size_bytes, one.snapshots, one.unkept)
                 for project, one in losses.recent(txn, now_ns).items()
             ],
         )

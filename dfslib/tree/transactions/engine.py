@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
-from typing import Final, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from dfslib.errors import Unavailable
 from dfslib.tree.transactions.history import History
@@ -45,6 +45,13 @@ class DamagedMetadata(Exception):
 
     The engine reports Unavailable to the caller, because the store is then checked and, if necessary, restored.
     """
+
+
+class StoreSize(NamedTuple):
+    """The pages of a store's file: those that hold records, and those that it can reuse."""
+
+    used_bytes: int
+    free_bytes: int
 
 
 class ReadTxn(Protocol):

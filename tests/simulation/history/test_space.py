@@ -361,19 +361,25 @@ async def test_a_full_disk_that_no_replica_needs_costs_no_history(scene):
 
 
 @scenario(1, namenodes=3)
-async def test_a_followers_low_disk_costs_history_until_it_has_space_or_stops(scene):
-    follower = next(one for one in (await members(scene))[1:] if one is not scene.namenode)
+async def test_a_followers_full_disk_stops_new_versions_until_it_has_space_or_stops(scene):
+    leader, *others = await members(scene)
+    follower = next(one for one in others if one is not scene.namenode)
     await delete_tree(scene, "old", 1)
     assert await held(scene) == 1
     follower.disk.free_bytes = 100 * MIB
     await sleep(7)
     await delete_tree(scene, "new", 1)
-    assert await held(scene) == 0
+    assert await held(scene) == 1
     assert "history_evicted" in await codes(scene)
+    assert await metric(scene, "dfs_history_unkept", leader) == 1
     scene.kill(follower)
     await sleep(7)
     await delete_tree(scene, "last", 1)
-    assert await held(scene) == 1
+    assert await held(scene) == 2
+
+
+async def history_by_project(scene):
+    return {one["path"]: one["history_bytes"] for one in (await scene.call("GET", "/projects/")).json()["projects"]}
 
 
 @scenario(1)
@@ -384,10 +390,18 @@ async def test_a_filling_metadata_disk_costs_the_versions_of_the_project_with_mo
             await scene.write(f"/{name}/{number}", content(0.25))
             await scene.call("DELETE", f"/fs/{name}/{number}")
     await sleep(5)
-    scene.namenode.disk.free_bytes = 560 * MIB
+    scene.namenode.disk.free_bytes = 400 * MIB
     await sleep(20)
-    found = {one["path"]: one["history_bytes"] for one in (await scene.call("GET", "/projects/")).json()["projects"]}
-    assert found == {"/papers": MIB // 2, "/builds": 9 * MIB // 4}
+    assert await history_by_project(scene) == {"/papers": MIB // 2, "/builds": 5 * MIB}
+    for number in range(100):
+        await scene.call("POST", f"/fs/{number:0200}?op=mkdir")
+        await sleep(2)
+        if await metric(scene, "dfs_history_evicted_files"):
+            break
+    await sleep(20)
+    found = await history_by_project(scene)
+    assert found["/papers"] == MIB // 2
+    assert 0 < found["/builds"] < 5 * MIB
 
 
 @scenario(1)

@@ -1,7 +1,7 @@
 """Snapshots are taken and deleted between rounds of writes, while blocks move and servers and disks fail.
 
 Each snapshot must keep, byte for byte, what was acknowledged before it. Whatever was replaced or deleted must
-be a version. Deleting all history must free every block.
+be a version, except as many as the cluster reports lost to a full disk. Deleting all history must free every block.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import asyncio
 import itertools
 import json
 import os
+from collections import defaultdict
 from contextlib import suppress
 from unittest.mock import patch
 
@@ -47,6 +48,8 @@ class Snapshots:
         self._snapshots = {}
         self._removed = []
         """The path and the content of each file that was replaced or deleted."""
+        self._contents = defaultdict(list)
+        """What each path may have had before or after any attempt to replace, delete or otherwise change it."""
 
     async def work(self, end_s):
         for number in itertools.count():
@@ -67,12 +70,14 @@ class Snapshots:
 
     async def _put(self, path):
         data = self._chance.randbytes(self._chance.choice(_SIZES))
+        self._contents[path].append(data)
         with suppress(Unknown):
             await self._http.put(path, data)
             self._files[path] = data
 
     async def _change(self, path):
         chance, data = self._chance, self._files.pop(path)
+        self._contents[path].append(data)
         with suppress(Unknown):
             match chance.choice(("put", "append", "overwrite", "overwrite", "rename", "delete")):
                 case "put":
@@ -148,18 +153,37 @@ class Snapshots:
         for path, expected in self._files.items():
             if expected is not None and await self._http.get(path) != expected:
                 raise Broken(f"the live file {path} differs")
-        for path, expected in self._removed:
-            await self._verify_version(path, expected)
+        await self._verify_versions()
         await self._http.ask("PUT", "", "auto=false", top="schedules/")
         await self._http.ask("DELETE", "d", "recursive=true")
         await self._scene.until(self._is_empty, "all blocks are freed", _HEAL_S, 2)
 
-    async def _verify_version(self, path, expected):
-        with suppress(Missing):
-            for one in json.loads((await self._http.ask("GET", path, top="history/"))[1])["versions"]:
-                if await self._http.get(one["attr"]["path"][1:]) == expected:
-                    return
-        raise Broken(f"no version of {path} has the {len(expected)} bytes that were removed")
+    async def _verify_versions(self):
+        kept = {path: await self._read_versions(path) for path in dict(self._removed)}
+        missing = [(path, len(data)) for path, data in self._removed if data not in kept[path]]
+        if len(missing) > (reported := await self._count_reported_losses()):
+            raise Broken(f"no version has the bytes that were removed from {missing}; {reported} are reported as lost")
+        if missing:
+            self._world.tell(f"{len(missing)} versions are missing, and {reported} are reported as lost")
+
+    async def _read_versions(self, path):
+        """A reported loss excuses a version that is gone, but never one with other bytes."""
+        try:
+            listed = json.loads((await self._http.ask("GET", path, top="history/"))[1])["versions"]
+        except Missing:
+            return []
+        found = [await self._http.get(one["attr"]["path"][1:]) for one in listed if one["removal"]]
+        if wrong := [len(data) for data in found if data not in self._contents[path]]:
+            raise Broken(f"a version of {path} has {wrong[0]} bytes that the file never had")
+        return found
+
+    async def _count_reported_losses(self):
+        if not any(one.code == "history_evicted" for one in (await self._scene.status()).health.findings):
+            return 0
+        leader = next((one for one in self._scene.cluster.namenodes if one.leads), None)
+        lines = (await self._scene.call("GET", "/metrics", server=leader)).body.decode().splitlines()
+        names = ("dfs_history_evicted_files ", "dfs_history_unkept ")
+        return sum(int(float(line.split()[1])) for line in lines if line.startswith(names))
 
     async def _fsck(self):
         try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from datetime import UTC, datetime
 from functools import wraps
 from types import SimpleNamespace
@@ -23,7 +22,6 @@ from dfslib.namenode.history.snapshots import freeing, table
 from dfslib.namenode.history.snapshots.check import check
 from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.history.snapshots.table import Kind
-from dfslib.namenode.history.space.own_disk import OwnDisk
 from dfslib.runtime.clocks import Clock
 from dfslib.tree import keys, records, unlink
 from dfslib.tree.attrs import AttrChange, set_attrs
@@ -206,24 +204,3 @@ async def test_emptying_or_replacing_a_directory_rotates_nothing_away(tree, team
     for _ in range(3):
         last = await tree.take_due(new, b"/team", HOUR_NS)
     assert tree.snapshots(Kind.HOURLY) == kept + last
-
-
-@on_a_tree
-async def test_the_namenodes_disk_costs_history_only_while_it_keeps_filling(tree, _):
-    await tree.run(HOUR_NS, busy=True)
-    await tree.make(b"other")
-    counts, free_mib = [], 0
-    disk = OwnDisk(
-        tree.raw,
-        lambda: os.statvfs_result((1 << 20, 1 << 20, 100_000, free_mib, free_mib, 0, 0, 0, 0, 255)),
-        lambda: tree.now_ns,
-    )
-    newest = tree.snapshots()[-1]
-    for free_mib in (5000, 600, 600, 650, 600):  # noqa: B007
-        await disk.run_once()
-        counts.append(len(tree.snapshots()))
-    assert counts[0] > counts[1] == counts[-1] > 0
-    assert (tree.snapshots()[-1], disk.has_space) == (newest, True)
-    free_mib = 100
-    await disk.run_once()
-    assert (tree.snapshots(), disk.has_space) == ([], False)

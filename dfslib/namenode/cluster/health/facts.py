@@ -53,6 +53,8 @@ class Loss(NamedTuple):
     files: int
     size_bytes: int
     snapshots: int = 0
+    unkept: int = 0
+    """The deletes and replacements of which no version was made."""
 
 
 class Snapshots(NamedTuple):

@@ -39,7 +39,10 @@ def _snapshot_metrics(facts: Facts) -> list[GaugeMetricFamily]:
             ("snapshots", sum(one.snapshots for one in losses)),
         )
     ]
-    return [counts, ages, held, freeing, *evicted]
+    unkept = GaugeMetricFamily(
+        "dfs_history_unkept", "Recent deletes and replacements without a version", sum(one.unkept for one in losses)
+    )
+    return [counts, ages, held, freeing, *evicted, unkept]
 
 
 def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:

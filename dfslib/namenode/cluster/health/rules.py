@@ -503,10 +503,14 @@ def _history(facts: Facts) -> _Findings:
     parts = [f"{_count(one.files, 'file')} {where} ({one.size_bytes >> 20} MiB)" for one, where in places]
     if snapshots := sum(one.snapshots for one in losses):
         parts.insert(0, _count(snapshots, "automatic snapshot"))
+    sentences = [f"History that was less than a day old was deleted to free space: {_names(parts)}."] if parts else []
+    if unkept := sum(one.unkept for one in losses):
+        removals = _count(unkept, "delete or overwrite", "deletes or overwrites")
+        sentences.append(f"No version was kept of {removals}, because a namenode's disk was nearly full.")
     yield FindingBody(
         "history_evicted",
         DEGRADED,
-        f"History that was less than a day old was deleted to free space: {_names(parts)}.",
+        " ".join(sentences),
         "Those deletes and overwrites cannot be undone. Live files, named and scheduled snapshots are not affected.",
         "Check that nothing is overwriting files by mistake; `dfs df` shows who holds history. Otherwise add space. "
         "This finding ends when that history would have been a day old.",

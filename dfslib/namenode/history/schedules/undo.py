@@ -10,7 +10,7 @@ from dfslib.namenode.history.snapshots import table
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.tree import records
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 
 log = logging.getLogger("dfs.snapshots")
 
@@ -21,6 +21,9 @@ class MetadataDisk(Protocol):
     """Says, to any thread, whether the namenode's disk can take more history. `OwnDisk` implements it."""
 
     has_space: bool
+
+    def record_unkept(self, txn: Txn) -> None:
+        """Record that a version was not made for lack of space."""
 
 
 class Undo:
@@ -43,7 +46,7 @@ class Undo:
         if now_s < self._due_s:
             return
         self._due_s = now_s + _EVERY_S
-        if self._engine.read(lambda txn: self.may_keep(txn) and automatic.has_changed(txn)):
+        if self._disk.has_space and self._engine.read(lambda txn: self.is_on(txn) and automatic.has_changed(txn)):
             await self._engine.transact(lambda txn: self.is_on(txn) and automatic.take_periodic(txn, self._wall_ns()))
 
     async def expire(self) -> None:
@@ -54,9 +57,13 @@ class Undo:
             level = logging.DEBUG if one.is_automatic else logging.INFO
             log.log(level, event("snapshot expired", name=one.name.decode(), id=one.generation))
 
-    def may_keep(self, txn: ReadTxn) -> bool:
-        """Return whether automatic history grows now: periodic snapshots and versions."""
-        return self.is_on(txn) and self._disk.has_space
+    def admit_version(self, txn: Txn) -> bool:
+        """Return whether an entry that is being removed becomes a version. If only space is lacking, record that."""
+        if not self.is_on(txn):
+            return False
+        if not (has_space := self._disk.has_space):
+            self._disk.record_unkept(txn)
+        return has_space
 
     def _first_wait_s(self, txn: ReadTxn) -> float:
         last = automatic.newest_periodic(table.read_all(txn)) or records.get_cluster(txn)

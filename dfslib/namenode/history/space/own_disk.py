@@ -1,50 +1,67 @@
-"""Deletes versions and automatic snapshots when the namenode's disk runs out of space.
+"""Deletes versions, and then automatic snapshots, when the namenode's disk runs out of space.
 
-In a group, the fullest member's disk counts. Snapshots go whole here, because an evicted file keeps its records.
+The store's file never shrinks, so deleting history frees nothing on the disk: it only leaves pages for the store to
+reuse. So while the disk is low, history gives way by as much as the store grows. A disk that other programs fill costs
+none. In a group, the fullest member's disk counts.
 
-The store's file never shrinks, but it reuses the pages of deleted history. So history is deleted only while the free
-space keeps falling, and in proportion to that: a disk that merely stays low keeps its history.
+Snapshots go whole, because an evicted file keeps its records. So they go last, and one at a time.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from bisect import bisect_right
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
+from heapq import heapify, heapreplace
 from itertools import islice
 from math import ceil
 from os import statvfs_result
 from typing import Final
 
 from dfslib.model import InodeId
-from dfslib.namenode.history.snapshots import rows, table
+from dfslib.namenode.history.snapshots import freeing, rows, table
 from dfslib.namenode.history.space import losses
 from dfslib.namenode.history.space.losses import Loss
 from dfslib.runtime.logs import event
 from dfslib.tree import keys, versions
 from dfslib.tree.projects import NO_PROJECT
-from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, prefix_end
+from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, StoreSize, Txn, prefix_end
 
 log = logging.getLogger("dfs.history")
 
 _LOW_BYTES: Final = 1 << 30
 _LOW_SHARE: Final = 10
-"""The disk is low with less than a tenth free, up to `_LOW_BYTES`."""
+"""The disk is low with less than a tenth free, up to `_LOW_BYTES`. The cluster's health then reports it."""
 _STEPS: Final = 16
-"""The low range is divided into this many steps. In the last two, no history is kept."""
+"""The low range is divided into this many steps. In the last two, no new history is kept."""
 _LAST_STEPS: Final = 2
+_GIVING_STEPS: Final = _STEPS // 2 - _LAST_STEPS
+"""History gives way in the lower half of that range, so that the operator is warned first."""
+_RESERVE_BYTES: Final = 16 << 20
+"""The free pages that a store needs to go on committing when its disk is full."""
+_VERSION_BYTES: Final = 600
+"""About what a small file's version takes in the store's pages. If that is less, further growth drops more."""
 _BATCH: Final = 100
-_BATCHES: Final = 20
-"""Versions dropped per transaction, and transactions per round."""
+_DROPPED_MAX: Final = 2000
+"""Versions dropped per transaction, and per round."""
+_COUNTED_MAX: Final = 20_000
+_COUNTED_MIN: Final = 10
+"""Keys read per round to compare the projects, and for each project at least."""
 
 
 def steps_left(space: statvfs_result) -> int:
-    """Return how many steps a disk is from keeping no history. Every disk that is not low has the same number."""
-    low = max(1, min(_LOW_BYTES, space.f_blocks * space.f_frsize // _LOW_SHARE))
-    return max(0, min(_STEPS, ceil(_STEPS * space.f_bavail * space.f_frsize / low)) - _LAST_STEPS)
+    """Return how many steps a disk is from keeping no new history. Every disk that is not low has the same number."""
+    return max(0, min(_STEPS, ceil(_STEPS * _free_bytes(space) / _low_bytes(space))) - _LAST_STEPS)
+
+
+def _free_bytes(space: statvfs_result) -> int:
+    return space.f_bavail * space.f_frsize
+
+
+def _low_bytes(space: statvfs_result) -> int:
+    return max(1, min(_LOW_BYTES, space.f_blocks * space.f_frsize // _LOW_SHARE))
 
 
 class OwnDisk:
@@ -52,6 +69,7 @@ class OwnDisk:
         self,
         engine: MetadataEngine,
         space: Callable[[], statvfs_result],
+        size: Callable[[], StoreSize],
         wall_ns: Callable[[], int],
         followers: Callable[[], Awaitable[Mapping[str, int]]] | None = None,
     ) -> None:
@@ -62,12 +80,20 @@ class OwnDisk:
         self._followers = followers
         self._engine = engine
         self._space = space
+        self._size = size
         self._wall_ns = wall_ns
-        self._steps: int | None = None
-        self._due: Counter[InodeId] = Counter()
-        """By project: the number of versions that are still to be dropped."""
+        self._peak_bytes: int | None = None
+        """The most that the store has used since the disk became low."""
+        self._due = 0
+        """The number of versions that are still to be dropped."""
         self.has_space = True
-        """Whether automatic snapshots may be taken. Any thread may read it."""
+        """Whether new versions and automatic snapshots are kept. Any thread may read it."""
+
+    def record_unkept(self, txn: Txn) -> None:
+        """Record that a transaction makes no version of an entry, because the disk has no space."""
+        now_ns = self._wall_ns()
+        losses.record(txn, [(NO_PROJECT, Loss(now_ns, unkept=1))], now_ns)
+        losses.record_gap(txn, now_ns)
 
     async def run_once(self) -> None:
         others = {} if self._followers is None else await self._followers()
@@ -76,67 +102,88 @@ class OwnDisk:
         except OSError:  # the cluster's health reports that
             return
         steps, url = min([(steps_left(space), ""), *((steps, url) for url, steps in others.items())])
-        before = steps if self._steps is None else self._steps
         self.has_space = steps > 0
-        share = (before - steps) / before if steps and before else float(not steps)
-        is_hovering = steps == before + 1  # one step up is no recovery
-        self._steps = before if is_hovering else steps
-        reason = f"the disk of namenode {url} is nearly full" if url else "the namenode's disk is nearly full"
-        free = {} if url else {"free": space.f_bavail * space.f_frsize}
-        if steps > before + 1:
-            self._due = Counter()
-        elif share > 0 and (steps != before or not self._due):
-            self._due = _to_drop(await asyncio.to_thread(self._engine.read, _count), self._due, share)
-        if share > 0 and self._engine.read(partial(_oldest, share)):
-            names = ",".join(await self._engine.transact(partial(_remove_oldest, share, self._wall_ns())))
-            log.warning(event("automatic snapshots deleted", reason=reason, **free, names=names))
-        total = 0
-        for _ in range(_BATCHES):
-            for project, due in self._due.most_common(1):
-                limit = min(_BATCH, due)
-                total += (count := await self._engine.transact(partial(_drop, project, limit, self._wall_ns())))
-                self._due -= Counter({project: count if count == limit else due})
-        if total:
-            log.warning(event("versions deleted", reason=reason, **free, count=total))
+        if steps > _GIVING_STEPS:
+            self._peak_bytes, self._due = None, 0
+            return
+        size = self._size()
+        peak_bytes = size.used_bytes if self._peak_bytes is None else self._peak_bytes
+        self._peak_bytes = max(peak_bytes, size.used_bytes)
+        self._due += ceil((self._peak_bytes - peak_bytes) / _VERSION_BYTES)
+        if self._followers is None:  # a group cannot commit on a full disk, whatever pages are free
+            reserve_bytes = min(_RESERVE_BYTES, _low_bytes(space) * _LAST_STEPS // _STEPS)
+            self._due = max(self._due, ceil((reserve_bytes - _free_bytes(space) - size.free_bytes) / _VERSION_BYTES))
+        if self._due:
+            reason = f"the disk of namenode {url} is nearly full" if url else "the namenode's disk is nearly full"
+            await self._give_way(partial(event, reason=reason, **({} if url else {"free": _free_bytes(space)})))
+
+    async def _give_way(self, describe: Callable[..., str]) -> None:
+        """Drop some of the versions that are due or, if there are none, delete a snapshot instead."""
+        counts = await asyncio.to_thread(self._engine.read, _count)
+        chosen = sorted(islice(_from_largest(counts), min(self._due, _DROPPED_MAX)))
+        for start in range(0, len(chosen), _BATCH):
+            batch = Counter(chosen[start : start + _BATCH])
+            count = await self._engine.transact(partial(_drop, batch, self._wall_ns()))
+            self._due -= batch.total()
+            log.warning(describe("versions deleted", count=count))
+        if counts or self._engine.read(freeing.has_work):
+            return
+        if self._engine.read(_oldest) and (name := await self._engine.transact(partial(_remove, self._wall_ns()))):
+            log.warning(describe("automatic snapshot deleted", name=name))
+        self._due = 0
 
 
-def _count(txn: ReadTxn) -> Counter[InodeId]:
-    """Count each project's versions. Links and directories take as much metadata as files."""
-    return Counter(keys.ranked_project(key) for key, _ in txn.scan(keys.RANKED, prefix_end(keys.RANKED)))
+def _count(txn: ReadTxn) -> dict[InodeId, int]:
+    """Count each project's versions. Of a project with many, only the files are counted, from their stored sum."""
+    projects = list(_scan_projects(txn))
+    limit = max(_COUNTED_MIN, _COUNTED_MAX // max(1, len(projects)))
+    counts = {project: sum(1 for _ in islice(_scan_ids(txn, project), limit)) for project in projects}
+    return {project: max(count, versions.get_held(txn, project).files) for project, count in counts.items()}
 
 
-def _to_drop(counts: Counter[InodeId], due: Counter[InodeId], share: float) -> Counter[InodeId]:
-    """Return what to drop so that `share` of the versions that are not `due` go too, from the projects with most."""
-    left = counts - due
-
-    def kept_up_to(level: int) -> int:
-        return sum(min(level, count) for count in left.values())
-
-    level = bisect_right(range(max(left.values(), default=0) + 1), (1 - share) * left.total(), key=kept_up_to) - 1
-    return counts - Counter({project: min(level, count) for project, count in left.items()})
+def _scan_projects(txn: ReadTxn) -> Iterator[InodeId]:
+    start = keys.RANKED
+    while (found := next(txn.scan(start, prefix_end(keys.RANKED)), None)) is not None:
+        yield (project := keys.ranked_project(found[0]))
+        start = keys.ranked_group(InodeId(project + 1), 0)
 
 
-def _drop(project: InodeId, limit: int, now_ns: int, txn: Txn) -> int:
-    """Drop a project's shortest-lived files, and then its oldest versions without data. Return their number."""
-    ranked = txn.scan(keys.ranked_group(project, 0), keys.ranked_group(InodeId(project + 1), 0))
-    found = list(filter(None, (versions.find(txn, InodeId(keys.last_number(key))) for key, _ in islice(ranked, limit))))
+def _scan_ids(txn: ReadTxn, project: InodeId) -> Iterator[InodeId]:
+    """Yield a project's shortest-lived files, and then its oldest versions without data."""
+    for key, _ in txn.scan(keys.ranked_group(project, 0), keys.ranked_group(InodeId(project + 1), 0)):
+        yield InodeId(keys.last_number(key))
+
+
+def _from_largest(counts: Mapping[InodeId, int]) -> Iterator[InodeId]:
+    """Yield a project for each version, always the one that has most left."""
+    heap = [(-count, project) for project, count in counts.items()]
+    heapify(heap)
+    while heap and heap[0][0]:
+        yield heapreplace(heap, (heap[0][0] + 1, heap[0][1]))[1]
+
+
+def _drop(counts: Mapping[InodeId, int], now_ns: int, txn: Txn) -> int:
+    """Drop this many versions of each project, and return how many there were."""
+    ids = [one for project, count in counts.items() for one in islice(_scan_ids(txn, project), count)]
+    found = list(filter(None, (versions.find(txn, one) for one in ids)))
     for one in found:
         versions.drop(txn, one)
-    losses.record(
-        txn, [(project, Loss(one.time_ns, 1, one.attr.allocated)) for one in found if not one.is_evicted], now_ns
-    )
+    lost = [(one.attr.project, Loss(one.time_ns, 1, one.attr.allocated)) for one in found if not one.is_evicted]
+    losses.record(txn, lost, now_ns)
+    losses.record_gap(txn, max((one.time_ns for one in found), default=0))
     return len(found)
 
 
-def _oldest(share: float, txn: ReadTxn) -> list[table.Snapshot]:
-    """Return this share of the automatic snapshots that hold any history."""
-    found = [one for one in table.read_all(txn) if one.is_automatic and rows.exist_from(txn, one.generation)]
-    return found[: ceil(share * len(found))]
+def _oldest(txn: ReadTxn) -> table.Snapshot | None:
+    """Return the oldest automatic snapshot, if it holds any history."""
+    found = next((one for one in table.read_all(txn) if one.is_automatic), None)
+    return found if found is not None and rows.exist_from(txn, found.generation) else None
 
 
-def _remove_oldest(share: float, now_ns: int, txn: Txn) -> list[str]:
-    found = _oldest(share, txn)
-    for one in found:
-        table.remove(txn, one.generation)
-    losses.record(txn, [(NO_PROJECT, Loss(one.superseded_ns or now_ns, snapshots=1)) for one in found], now_ns)
-    return [one.name.decode() for one in found]
+def _remove(now_ns: int, txn: Txn) -> str:
+    """Delete the `_oldest` snapshot, and return its name, or "" if there is none."""
+    if (found := _oldest(txn)) is None:
+        return ""
+    table.remove(txn, found.generation)
+    losses.record(txn, [(NO_PROJECT, Loss(found.superseded_ns or now_ns, snapshots=1))], now_ns)
+    return found.name.decode()
