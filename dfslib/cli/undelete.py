@@ -15,6 +15,7 @@ from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.snapshot import entries, report_missing, snapshot_name
 from dfslib.cli.tables import align
+from dfslib.wire.snapshots import LOST_DATA
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -72,12 +73,15 @@ def _list(args: argparse.Namespace, invocation: Invocation) -> None:
         raise FileNotFoundError(errno.ENOENT, text, args.path) from error
     while found.after is not None:
         rest = invocation.namenode.deleted(args.path, after=found.after)
-        found = replace(rest, versions=found.versions + rest.versions)
+        found = replace(rest, versions=found.versions + rest.versions, missing=found.missing + rest.missing)
     if args.json:
         invocation.json(found.as_json())
         return
+    for path in found.missing:
+        invocation.write_error(f"dfs: {on_one_line(path)}: cannot be restored: {LOST_DATA}")
     if not found.versions:
-        invocation.line(f"no version or snapshot has a deleted entry below {on_one_line(args.path)}")
+        if not found.missing:
+            invocation.line(f"no version or snapshot has a deleted entry below {on_one_line(args.path)}")
         return
     rows = [["UNTIL", "SIZE", "SNAPSHOT", "BY", "PATH"]]
     for version in found.versions:

@@ -489,9 +489,13 @@ class Versions(Result, frozen=True):
     versions: tuple[Version, ...]
     more: bool
     after: str | None = None
+    missing: tuple[str, ...] = ()
+    """In the result of `deleted`: the files that cannot be restored, because history has lost their data."""
 
     def as_json(self) -> dict[str, Any]:
-        found = {"versions": [version.as_json() for version in self.versions], "more": self.more}
+        found: dict[str, Any] = {"versions": [version.as_json() for version in self.versions], "more": self.more}
+        if self.missing:
+            found["missing"] = list(self.missing)
         return found if self.after is None else found | {"after": self.after}
 
 

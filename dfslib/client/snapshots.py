@@ -60,7 +60,10 @@ class Snapshots:
 
         The result has up to `limit` entries, at most 10,000. If it has `more`, pass its `after` to get the next ones.
         """
-        return self._versions(path, query(op="deleted", limit=limit, after=after))
+        while True:
+            found = self._versions(path, query(op="deleted", limit=limit, after=after))
+            if found.versions or found.missing or (after := found.after) is None:
+                return found
 
     def undelete(
         self,
@@ -189,6 +192,10 @@ class Snapshots:
                     results.append(replace(done, may_be_older=version.may_be_older))
                 except OSError as error:
                     on_error(error)
+            missing = deleted.missing
+            if to is not None:
+                missing = tuple(os.fsdecode(remote_paths.join(to, one.removeprefix(f"{top}/"))) for one in missing)
+            results.append(Restored((), 0, 0, 0, None, missing))
             if (after := deleted.after) is None:
                 return _total(results)
 
@@ -208,7 +215,7 @@ class Snapshots:
         body = self.transport.decode(
             self.transport.send(directory_request("GET", routes.HISTORY, path, text)), VersionsBody
         )
-        return Versions(tuple(map(_version_of, body.versions)), body.more, body.after)
+        return Versions(tuple(map(_version_of, body.versions)), body.more, body.after, tuple(body.missing))
 
 
 def run_steps(send: Callable[[str], RestoreBody], text: str, snapshot: bytes | None, at: str | None = None) -> Restored:

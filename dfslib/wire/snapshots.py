@@ -104,12 +104,14 @@ class VersionsBody(msgspec.Struct, frozen=True):
     """The versions of one path, newest first, or the deleted entries below a directory, sorted by path.
 
     A deleted directory stands for everything in it. `more` is set if the list was cut at its limit. To continue a list
-    of deleted entries, repeat the request with `after`.
+    of deleted entries, repeat the request with `after`. A long search is cut too, possibly before it has found any.
     """
 
     versions: list[VersionBody]
     more: bool = False
     after: str | None = None
+    missing: list[str] = []
+    """The deleted files that cannot be restored, because history has lost their data. They count towards the limit."""
 
 
 class DifferenceBody(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

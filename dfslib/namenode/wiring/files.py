@@ -193,7 +193,7 @@ class Files:
             *snapshots.routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo, settings["DFS_LOCK_MAX"]).routes(),
             *ErasureRoutes(engine, paths, service, blocks).routes(),
-            *HistoryReadRoutes(engine, paths, room.reap).routes(),
+            *HistoryReadRoutes(engine, paths, room.reap, monotonic_s).routes(),
             *history.routes(),
             *VolumeRoutes(engine, service, paths, volumes, snapshots, history).routes(),
             *ShareRoutes(engine, paths, clients, context.ports.clock, chance).routes(),

@@ -17,7 +17,7 @@ from dfslib.model import ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history.snapshots import rows, table
 from dfslib.namenode.history.snapshots.equality import TreeComparison, is_equal
 from dfslib.namenode.history.snapshots.past import Past
-from dfslib.namenode.history.snapshots.rows import IndexCursor
+from dfslib.namenode.history.snapshots.rows import Group, IndexCursor
 from dfslib.namenode.history.snapshots.saving import is_modified
 from dfslib.namenode.history.snapshots.table import Snapshot
 from dfslib.security.modes import LIST, may
@@ -237,16 +237,25 @@ class DeletionSearch:
         cursor = IndexCursor(txn, self._position)
         snapshots = [one for one in self._tops if table.find(txn, one.generation) is not None]
         found: list[Deletion] = []
+        place: tuple[Group, InodeId] | None = None
         for _ in range(_STEP):
             if (row := cursor.advance()) is None:
                 self.is_done = True
                 break
             group, key = row
-            if key[:1] != keys.DENTRIES or not (readers := group.readers(snapshots)):  # `d` keys come first
+            if key[:1] != keys.DENTRIES:  # `d` keys come first
                 cursor.skip()
                 continue
-            past, parent, name = Past(txn, readers[-1]), keys.parent_of(key), keys.name_of(key)
-            if (path := self._wanted_path(txn, past, cursor, parent, name)) is None:
+            parent, name = keys.parent_of(key), keys.name_of(key)
+            if place != (group, parent):
+                if not (readers := group.readers(snapshots)):
+                    cursor.skip()
+                    place = None
+                    continue
+                past = Past(txn, readers[-1])
+                above = self._wanted_directory(txn, past, cursor, parent)
+                place = None if above is None else (group, parent)
+            if above is None or (path := self._wanted_path(past, cursor, parent, above, name)) is None:
                 continue
             if (live := self._live_directory(txn, path[:-1])) is None and not is_in_tree(txn, parent):
                 cursor.skip(keys.dentries(parent))
@@ -260,18 +269,21 @@ class DeletionSearch:
         self._position = cursor.position
         return found
 
-    def _wanted_path(
-        self, txn: ReadTxn, past: Past, cursor: IndexCursor, parent: InodeId, name: bytes
-    ) -> RelativePath | None:
-        """Return an entry's path if it is in the window. Otherwise move the cursor past the like of it."""
+    def _wanted_directory(self, txn: ReadTxn, past: Past, cursor: IndexCursor, parent: InodeId) -> RelativePath | None:
+        """Return a directory's path if it is searched. Otherwise move the cursor past its entries."""
         if (inside := self._directories) is not None and inside[(index := bisect_left(inside, parent))] != parent:
             cursor.seek(keys.dentries(inside[index]))
             return None
         if (directory := self._path_of(txn, parent, past)) is None:
             cursor.skip(keys.dentries(parent))
             return None
-        above, (after, last, known) = tuple(directory.split(b"/")[:-1]), self._window
-        path = (*above, name)
+        return tuple(directory.split(b"/")[:-1])
+
+    def _wanted_path(
+        self, past: Past, cursor: IndexCursor, parent: InodeId, above: RelativePath, name: bytes
+    ) -> RelativePath | None:
+        """Return an entry's path if it is in the window. Otherwise move the cursor past the like of it."""
+        path, (after, last, known) = (*above, name), self._window
         is_early = bool(after) and path[: len(after)] <= after
         if is_early and len(above) < len(after) and after[: len(above)] == above:
             cursor.seek(keys.dentry(parent, after[len(above)]) + b"\0")

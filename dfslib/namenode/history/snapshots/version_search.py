@@ -5,24 +5,29 @@ A path leads through live directories, and also through the removed ones that ha
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from heapq import merge
-from itertools import chain, groupby, islice
-from operator import itemgetter
+from heapq import heappop, heappush, heapreplace
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from dfslib.model import ROOT, FileType, InodeId, User
+import msgspec
+
+from dfslib.model import ROOT, Attr, FileType, InodeId, User
 from dfslib.namenode.history.snapshots.locating import live_directories
 from dfslib.security.modes import LIST, may
 from dfslib.tree import keys, records, versions
 from dfslib.tree.lookup import is_below
-from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 from dfslib.tree.versions import Reason, Version
 
 _STEP: Final = 500
-"""Names per step: a few milliseconds of the event loop."""
+"""Records per step: a few milliseconds of the event loop."""
 _PARENTS_MAX: Final = 2000
 """If more directories than this have versions, a search walks the live tree instead of starting from them."""
+_LIVE: Final = InodeId(0)
+_NO_TIME: Final = bytes(9)
+"""Follows a live name in place of a NUL and a time, so that it precedes the name's versions."""
 
 Route = tuple[Version, ...]
 """A version, preceded by the removed directories through which a path leads to it."""
@@ -104,93 +109,149 @@ def is_settled_around(txn: ReadTxn, names: Sequence[bytes]) -> bool:
 
 
 class Deleted(NamedTuple):
-    """A path that is not live, relative to the top of a search, and its versions, newest first."""
+    """A path that is not live, relative to the top of a search, and some of its versions, newest first.
+
+    If it has more than one step reads, the next step continues with the same path.
+    """
 
     path: tuple[bytes, ...]
     versions: list[Version]
 
 
-class _Directory(NamedTuple):
-    """A live directory, the removed ones that had its path, and the last name that was searched in them."""
+class _Directory(msgspec.Struct):
+    """A live directory that is being searched, together with the removed ones that had its path.
+
+    `sources` is a heap of their inode numbers and `_LIVE`, each after a position that its next record does not precede.
+    A position is the end of a version's key: the name, a NUL and the time. The other fields describe the name that was
+    read last: whether it is live, its pending search if it is a directory, and whether it counts as deleted.
+    """
 
     path: tuple[bytes, ...]
     ino: InodeId
-    removed: Sequence[InodeId]
-    after: bytes = b""
+    first: bytes
+    sources: list[tuple[bytes, InodeId]]
+    name: bytes = b""
+    is_live: bool = False
+    below: _Directory | None = None
+    is_deleted: bool | None = None
+
+    def add(self, source: InodeId) -> None:
+        heappush(self.sources, (self.first, source))
 
 
 class VersionSearch:
     """Finds the deleted entries below the live directory `top`, in the order of their paths, after the path `after`.
 
-    It does not enter deleted directories, nor those that `user` may not list or could not list then. `removed` are
-    the former directories at the path of `top`.
+    It does not enter deleted directories, nor those that `user` may not list or could not list then. `names` is the
+    path of `top`. A step reads a bounded number of records, however many removed directories have had a path.
     """
 
     def __init__(
-        self, txn: ReadTxn, top: InodeId, removed: Sequence[InodeId], user: User | None, after: Sequence[bytes] = ()
+        self, txn: ReadTxn, top: InodeId, names: Sequence[bytes], user: User | None, after: Sequence[bytes] = ()
     ) -> None:
         self._user = user
         self._after = tuple(after)
         self._branches = _find_branches(txn) if records.get_directory(txn, top).nlink > 2 else {}
-        self._waiting = [_Directory((), top, removed)]
+        self._former_tops = RouteSearch(txn, names)
+        self._entered = [self._directory((), top)]
 
     @property
     def is_done(self) -> bool:
-        return not self._waiting
+        return not self._entered
 
     def step(self, txn: ReadTxn) -> list[Deleted]:
         """Return the next entries, possibly none."""
         found: list[Deleted] = []
+        if not self._former_tops.is_done:
+            for route in self._former_tops.step(txn):
+                if route[-1].attr.is_dir:
+                    self._entered[0].add(route[-1].id)
+            return found
         left = _STEP
-        while self._waiting and left > 0:
-            left -= 10 + self._search(txn, self._waiting.pop(), left, found)
+        while self._entered and left > 0:
+            left -= 10 + self._search(txn, self._entered[-1], left, found)
         return found
 
-    def _search(self, txn: ReadTxn, directory: _Directory, limit: int, found: list[Deleted]) -> int:
-        """Search a directory up to its next subdirectory or the limit, and return the number of names read."""
-        count = 0
-        for count, (name, old) in enumerate(self._names(txn, directory), 1):
-            path, rest = (*directory.path, name), directory._replace(after=name)
-            live = records.get_stored_dentry(txn, directory.ino, name) if old is not None else None
-            if live is not None and live.type is FileType.DIRECTORY and path != self._after:
-                self._waiting += [rest, _Directory(path, live.ino, [one.id for one in old or () if one.attr.is_dir])]
-                break
-            if live is None and old and old[0].reason is Reason.DELETED and path > self._after:
-                found.append(Deleted(path, old))
-            if count == limit:
-                self._waiting.append(rest)
-                break
-        return count
+    def _directory(self, path: tuple[bytes, ...], ino: InodeId) -> _Directory:
+        first = self._after[len(path)] if len(self._after) > len(path) and self._after[: len(path)] == path else b""
+        return _Directory(path, ino, first, [(first, _LIVE), (first, ino)])
 
-    def _names(self, txn: ReadTxn, directory: _Directory) -> Iterator[tuple[bytes, list[Version] | None]]:
-        """Yield the names that have versions or lead to some, with their versions. Other names may come with None."""
+    def _search(self, txn: ReadTxn, directory: _Directory, limit: int, found: list[Deleted]) -> int:
+        """Search a directory up to its next subdirectory or the limit, and return the work done, in records."""
         attr = records.find_attr(txn, directory.ino)
         if attr is None or not may(self._user, attr, LIST):
-            return
-        depth, after = len(directory.path), directory.after
-        first = self._after[depth] if len(self._after) > depth and self._after[:depth] == directory.path else b""
-        after = max(after, _name_before(first))
-        each: list[Iterator[tuple[bytes, Version | bool]]] = [
-            ((one.name, one) for one in versions.scan_directory(txn, ino, after))
-            for ino in (directory.ino, *directory.removed)
-        ]
+            self._entered.pop()
+            return 0
+        sources, count = directory.sources, 0
+        scans: dict[InodeId, Iterator[tuple[bytes, bytes]]] = {}
+        heads: dict[InodeId, tuple[bytes, bytes]] = {}
+        while sources and count < limit:
+            position, source = sources[0]
+            if (scan := scans.get(source)) is None:
+                scan = self._scan(txn, attr, source, position)
+                record = next(scan, None)
+            else:
+                record = heads[source]
+            if record is not None and record[0] == position:
+                name, data = position[: -len(_NO_TIME)], record[1]
+                if name != directory.name and directory.below is not None:
+                    break
+                if data:
+                    self._visit(txn, directory, name, None if source == _LIVE else versions.decode(data), found)
+                record = next(scan, None)
+            count += 1
+            if record is None:
+                heappop(sources)
+            else:
+                heapreplace(sources, (record[0], source))
+                scans[source], heads[source] = scan, record
+        if count >= limit and sources:
+            return count
+        if directory.below is None:
+            self._entered.pop()
+        else:
+            self._entered.append(directory.below)
+            directory.below = None
+        return count
+
+    def _scan(self, txn: ReadTxn, directory: Attr, source: InodeId, position: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """Scan a source's positions and records. The record of a live entry is empty unless it may lead to versions."""
+        if source != _LIVE:
+            prefix = keys.versions_in(source)
+            start = len(prefix)
+            return ((key[start:], data) for key, data in txn.scan(prefix + position, prefix_end(prefix)))
+        first = position.partition(b"\0")[0]
         if self._branches is not None:
-            each.append((name, True) for name in self._branches.get(directory.ino, ()) if name > after)
-        elif attr.nlink > 2:
-            entries = records.scan_dentries(txn, directory.ino, after)
-            each.append((name, dentry.type is FileType.DIRECTORY) for name, dentry in entries)
-        for name, group in groupby(merge(*each, key=itemgetter(0)), itemgetter(0)):
-            items = [item for _, item in group if item]
-            old = [one for one in items if isinstance(one, Version) and self._could_list(one)]
-            yield name, sorted(old, key=lambda one: -one.time_ns) if items and name >= first else None
+            names = self._branches.get(directory.ino, [])
+            return ((name + _NO_TIME, name) for name in names[bisect_left(names, first) :])
+        if directory.nlink <= 2:
+            return iter(())
+        prefix = keys.dentries(directory.ino)
+        return (
+            (keys.name_of(key) + _NO_TIME, data if records.decode_dentry(data).type is FileType.DIRECTORY else b"")
+            for key, data in txn.scan(prefix + first, prefix_end(prefix))
+        )
 
-    def _could_list(self, version: Version) -> bool:
-        return self._user is None or may(self._user, version.ancestors[-1].attr, LIST)
-
-
-def _name_before(name: bytes) -> bytes:
-    """Return a name that sorts shortly before `name`, or nothing."""
-    return name[:-1] + bytes([name[-1] - 1]) + b"\xff" if name and name[-1] > 1 else name[:-1]
+    def _visit(
+        self, txn: ReadTxn, directory: _Directory, name: bytes, version: Version | None, found: list[Deleted]
+    ) -> None:
+        """Process the next version in a directory, or the name of a live subdirectory."""
+        path = (*directory.path, name)
+        if name != directory.name:
+            live = records.get_stored_dentry(txn, directory.ino, name)
+            directory.name, directory.is_live, directory.is_deleted = name, live is not None, None
+            if live is not None and live.type is FileType.DIRECTORY and path != self._after:
+                directory.below = self._directory(path, live.ino)
+        if version is None or not (self._user is None or may(self._user, version.ancestors[-1].attr, LIST)):
+            return
+        if directory.below is not None and version.attr.is_dir:
+            directory.below.add(version.id)
+        if directory.is_deleted is None:
+            directory.is_deleted = not directory.is_live and version.reason is Reason.DELETED and path > self._after
+        if directory.is_deleted and found and found[-1].path == path:
+            found[-1].versions.append(version)
+        elif directory.is_deleted:
+            found.append(Deleted(path, [version]))
 
 
 def _find_branches(txn: ReadTxn) -> dict[InodeId, list[bytes]] | None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from itertools import islice, pairwise
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
@@ -33,6 +34,7 @@ from dfslib.tree.versions import Ancestor, Version
 _TOP: Final = 1
 _ABOVE: Final = 64
 _LABEL: Final = re.compile(rb"@([1-9][0-9]{0,12})")
+_NAME: Final = attrgetter("name")
 _LINKS_MAX: Final = 1000
 """The most names of one file that are shown as its hard links."""
 _SEARCHED_MAX: Final = 1000
@@ -84,13 +86,24 @@ class VersionView:
         self._attrs: dict[InodeId, Attr | None] = {}
         self._trees: dict[tuple[InodeId, int], RemovedTree | None] = {}
         self._bases: dict[tuple[Ancestor, ...], int | None] = {}
+        self._last_base: tuple[tuple[Ancestor, ...], int | None] = (), None
 
-    def path_of(self, version: Version) -> list[bytes] | None:
+    def _path_of(self, version: Version) -> list[bytes] | None:
         """Return the path at which a version is shown, or None if no directory can show it."""
         if (base := self._base(version)) is None:
             return None
-        names = [*(one.name for one in version.ancestors[1:]), version.name]
-        return [*names[:base], SNAPSHOTS, label_of(version), *names[base:]]
+        names = [*map(_NAME, version.ancestors), version.name]
+        names[base + 1 : base + 1] = SNAPSHOTS, label_of(version)
+        return names[1:]
+
+    def show(self, version: Version) -> tuple[list[bytes], Attr, bool] | None:
+        """Return a version's path, its attributes there and whether it has its data, or None if it is not shown.
+
+        The record must have been read in this transaction.
+        """
+        if (path := self._path_of(version)) is None:
+            return None
+        return path, self._shown(version, _TOP), not versions.has_lost_data(self._txn, version)
 
     def entry(self, directory: InodeId, label: bytes) -> bytes | None:
         """Return the entry with this name in the `.snapshots` of a live directory, if it is a version's."""
@@ -239,7 +252,9 @@ class VersionView:
 
     def _base(self, version: Version) -> int | None:
         """Return the index in `ancestors` of the directory that shows a version."""
-        if (ancestors := version.ancestors) not in self._bases:
+        if (ancestors := version.ancestors) == self._last_base[0]:  # a comparison is faster than a hash
+            return self._last_base[1]
+        if ancestors not in self._bases:
             depth = 0
             for parent, child in pairwise(ancestors):
                 dentry = records.get_dentry(self._txn, parent.ino, child.name)
@@ -251,7 +266,8 @@ class VersionView:
             highest = max(0, len(ancestors) - 1 - (numbers.LEVEL_MAX - _ABOVE))
             shown = (index for index in range(depth, highest - 1, -1) if self._can_show(ancestors[index].ino))
             self._bases[ancestors] = next(shown, None)
-        return self._bases[ancestors]
+        self._last_base = ancestors, self._bases[ancestors]
+        return self._last_base[1]
 
     def _can_show(self, directory: InodeId) -> bool:
         return records.get_dentry(self._txn, directory, SNAPSHOTS) is None and self._has_entry(directory)

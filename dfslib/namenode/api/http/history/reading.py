@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
-from typing import Final
+from collections.abc import AsyncIterator, Callable, Iterable
+from itertools import count
+from typing import Final, NamedTuple
 from urllib.parse import quote_from_bytes, unquote_to_bytes
 
 from aiohttp import web
@@ -12,10 +13,11 @@ from aiohttp import web
 from dfslib.errors import DfsError, InvalidArgument, NotADirectory
 from dfslib.model import FileType
 from dfslib.namenode.api.http.files.parsing import open_path
-from dfslib.namenode.api.http.history.listing import Listing
+from dfslib.namenode.api.http.history.listing import Listing, Search
 from dfslib.namenode.api.http.history.versions import Reap, Versions, settle
 from dfslib.namenode.history.snapshots.differences import Comparison, Difference, replacement
 from dfslib.namenode.operations.by_path.paths import ClientPath, Paths
+from dfslib.namenode.operations.principal import Principal
 from dfslib.security.modes import LIST, require
 from dfslib.transfer.answers import answer_json
 from dfslib.tree.operations.targets import naming
@@ -28,13 +30,28 @@ from dfslib.wire.params import Params
 from dfslib.wire.snapshots import DifferenceBody, VersionsBody
 
 _DELETED_MAX: Final = 10_000
+_RESUME_S: Final = 60.0
+_SEARCHES_MAX: Final = 16
+"""Long searches are remembered for this long, and up to this many. Others start again after the last listed path."""
+
+
+class _Suspended(NamedTuple):
+    """A long search for deleted entries, and the only request that may continue it."""
+
+    search: Search
+    request: tuple[Principal, bytes]
+    until_s: float
 
 
 class HistoryReadRoutes:
-    def __init__(self, engine: MetadataEngine, paths: Paths, reap: Reap) -> None:
+    def __init__(self, engine: MetadataEngine, paths: Paths, reap: Reap, monotonic_s: Callable[[], float]) -> None:
         self._reap = reap
         self._engine = engine
         self._paths = paths
+        self._monotonic_s = monotonic_s
+        self._numbers = count(1)
+        self._suspended: dict[str, _Suspended] = {}
+        """By the `after` that was sent to the client: the last listed path, two slashes and a number."""
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get(routes.HISTORY + r"{path:(?:/[\s\S]*)?}", self.get, allow_head=False)]
@@ -55,7 +72,26 @@ class HistoryReadRoutes:
                 return await _stream(request, self._differences(path, versions, params))
             await settle(self._engine, versions.names, self._reap)
             listing = Listing(self._engine, path, versions)
-            return answer_json(await (_deleted(listing, params) if op == "deleted" else listing.history()))
+            return answer_json(await (self._deleted(listing, path, params) if op == "deleted" else listing.history()))
+
+    async def _deleted(self, listing: Listing, path: ClientPath, params: Params) -> VersionsBody:
+        after, limit = params.raw("after") or b"", params.number("limit", 1, _DELETED_MAX) or _DELETED_MAX
+        now_s, request = self._monotonic_s(), (path.who, path.target.raw)
+        self._suspended = {key: one for key, one in self._suspended.items() if one.until_s > now_s}
+        known, search = self._suspended.get(key := after.decode("latin-1")), None
+        if known is not None and known.request == request:
+            search = self._suspended.pop(key).search
+        last = after.partition(b"//")[0]
+        page = await listing.deleted(tuple(unquote_to_bytes(last).split(b"/")) if last else (), limit, search)
+        if page.last is None:
+            return VersionsBody(page.entries, missing=page.missing)
+        following = quote_from_bytes(b"/".join(page.last))
+        if page.search is not None:
+            following += f"//{next(self._numbers)}"
+            self._suspended[following] = _Suspended(page.search, request, self._monotonic_s() + _RESUME_S)
+            if len(self._suspended) > _SEARCHES_MAX:
+                del self._suspended[next(iter(self._suspended))]
+        return VersionsBody(page.entries, True, following, page.missing)
 
     async def _differences(
         self, path: ClientPath, versions: Versions, params: Params
@@ -79,12 +115,6 @@ class HistoryReadRoutes:
         while not comparison.is_done:
             yield self._engine.read(comparison.step)
             await asyncio.sleep(0)
-
-
-async def _deleted(listing: Listing, params: Params) -> VersionsBody:
-    after, limit = params.raw("after"), params.number("limit", 1, _DELETED_MAX) or _DELETED_MAX
-    found, last = await listing.deleted(tuple(unquote_to_bytes(after).split(b"/")) if after else (), limit)
-    return VersionsBody(found, last is not None, None if last is None else quote_from_bytes(b"/".join(last)))
 
 
 async def _stream(request: web.Request, steps: AsyncIterator[list[Difference]]) -> web.StreamResponse:

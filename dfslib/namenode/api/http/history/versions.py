@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -12,11 +12,20 @@ from typing import Final, NamedTuple
 from dfslib.errors import AccessDenied, Evicted, Exported, NotADirectory, NotFound, TooManySymlinks
 from dfslib.model import Attr, InodeId, is_in_snapshot
 from dfslib.namenode.history.snapshots import numbers, table
+from dfslib.namenode.history.snapshots.differences import RelativePath
 from dfslib.namenode.history.snapshots.locating import Locator, live_directories
 from dfslib.namenode.history.snapshots.table import Snapshot
-from dfslib.namenode.history.snapshots.version_search import Route, RouteSearch, is_settled_around, route_through
-from dfslib.namenode.history.snapshots.version_view import id_in, label_of, number_of
+from dfslib.namenode.history.snapshots.version_search import (
+    Deleted,
+    Route,
+    RouteSearch,
+    VersionSearch,
+    is_settled_around,
+    route_through,
+)
+from dfslib.namenode.history.snapshots.version_view import id_in, label_of
 from dfslib.namenode.history.snapshots.view import SnapshotView, is_evicted
+from dfslib.namenode.history.space import losses
 from dfslib.namenode.operations.by_path.paths import ClientPath
 from dfslib.namenode.operations.queries import FindUsable
 from dfslib.tree import versions as kept
@@ -37,7 +46,7 @@ Reap = Callable[[], Awaitable[None]]
 
 
 class Version(NamedTuple):
-    """An old entry, and the path below `.snapshots` at which the client can read it.
+    """An old entry, and the `names` of the path below `.snapshots` at which the client can read it.
 
     It is in a `snapshot`, or else is the last record of `route`. `label` is the snapshot's NAME, or NAME@ID if the name
     means another snapshot for this entry, or @ID for a kept version. `time_ns` is when it was last seen.
@@ -45,7 +54,7 @@ class Version(NamedTuple):
 
     snapshot: Snapshot | None
     label: bytes
-    place: ByPath
+    names: Sequence[bytes]
     attr: Attr
     time_ns: int
     route: Route = ()
@@ -53,6 +62,10 @@ class Version(NamedTuple):
     """False for a file whose data was deleted to free space."""
     may_be_older: bool = False
     """It was chosen for a deleted path, but is not known to be what the path had last."""
+
+    @property
+    def place(self) -> ByPath:
+        return by_names(self.names)
 
     @property
     def ino(self) -> InodeId:
@@ -63,6 +76,9 @@ class Version(NamedTuple):
     def is_as_deleted(self) -> bool:
         """Whether this is what the path had when it was deleted."""
         return bool(self.route) and self.route[-1].reason is kept.Reason.DELETED
+
+    def has_content_of(self, other: Version) -> bool:
+        return self is other or (self.ino, self.attr.version) == (other.ino, other.attr.version)
 
 
 def newest_first(found: Iterable[Version]) -> list[Version]:
@@ -85,14 +101,6 @@ def by_names(names: Sequence[bytes]) -> ByPath:
     return ByPath(RequestPath(TreePath(names), b"/".join([b"", *names]).decode("utf-8", "replace") or "/"), unfollowed)
 
 
-def latest(found: Sequence[Version]) -> Version | None:
-    """Return the first entry that has its data, of those of a deleted path, which are newest first."""
-    if (chosen := next((one for one in found if one.has_data), None)) is None:
-        return None
-    is_last = (chosen.ino, chosen.attr.version) == (found[0].ino, found[0].attr.version)
-    return chosen if is_last and found[0].is_as_deleted else chosen._replace(may_be_older=True)
-
-
 async def settle(engine: MetadataEngine, names: Sequence[bytes], reap: Reap) -> None:
     """Wait until the recursive deletes and moves around a path have their versions, so that none is seen in part."""
     while not engine.read(partial(is_settled_around, names=names)):
@@ -113,6 +121,7 @@ class Versions:
         self._is_reachable: dict[tuple[kept.Ancestor, ...], bool] = {}
         with suppress(*_ABSENT):
             self.live = path.look(FindUsable(by_names(self.names)))
+        self._gap_ns = engine.read(losses.gap_ns)
         engine.read(partial(live_directories, names=self.names))  # refuses paths that have no versions
 
     def snapshot(self, label: bytes) -> Snapshot:
@@ -158,7 +167,7 @@ class Versions:
             return None
         label = self._engine.read(lambda txn: Locator(txn, [*self.names, *below]).label(snapshot))
         has_data = not self._engine.read(partial(is_evicted, number=attr.ino))
-        return Version(snapshot, label, by_names(names), attr, snapshot.created_ns, (), has_data)
+        return Version(snapshot, label, names, attr, snapshot.created_ns, (), has_data)
 
     def get(self, snapshot: Snapshot) -> Version:
         """Return the entry in a snapshot. Raises NotFound, AccessDenied."""
@@ -191,20 +200,26 @@ class Versions:
             await asyncio.sleep(0)
         return newest_first(found)[:ROUTES_MAX]
 
-    async def routes(self, below: Sequence[bytes] = (), limit: int | None = ROUTES_MAX) -> list[Route]:
+    async def routes(self, below: Sequence[bytes] = (), limit: int = ROUTES_MAX) -> list[Route]:
         """Return the newest kept versions of the path, or of the one `below` it, newest first."""
         search, found = self._engine.read(partial(RouteSearch, names=[*self.names, *below])), list[Route]()
         while not search.is_done:
-            found += self._engine.read(search.step)
-            if search.is_done or limit is not None:
-                found = sorted(found, key=lambda route: -route[-1].time_ns)[:limit]
+            found = sorted(found + self._engine.read(search.step), key=lambda route: -route[-1].time_ns)[:limit]
             await asyncio.sleep(0)
         return found
 
     def show(self, routes: Sequence[Route]) -> list[Version | None]:
         """Return an entry for each kept version, or None if it is gone or the client may not reach it."""
-        found = self._engine.read(partial(_show, routes))
+        found = self._engine.read(partial(_show_stored, routes))
         return [one if one is not None and self._may_reach(one) else None for one in found]
+
+    def show_step(self, search: VersionSearch) -> Iterator[tuple[RelativePath, Version]]:
+        """Take a step of a search, and yield each path with the newest of its versions that the client may reach."""
+        for (path, old), newest in self._engine.read(partial(_show_step, search)):
+            if newest is not None and self._may_reach(newest):
+                yield path, newest
+            elif older := next(filter(None, self.show([(one,) for one in old[1:]])), None):
+                yield path, older
 
     def _may_reach(self, version: Version) -> bool:
         if not self._path.who.is_bound:
@@ -227,20 +242,29 @@ class Versions:
         if (route := self._engine.read(partial(route_through, names=self.names, version_id=version_id))) is not None:
             depth = [one.id for one in route].index(version_id) + 1
             if (top := self.show([route[:depth]])[0]) is not None:
-                place = by_names([*top.place.target.path.names, *(one.name for one in route[depth:])])
+                names = [*top.names, *(one.name for one in route[depth:])]
                 with suppress(*_ABSENT):
-                    attr = self._path.look(FindUsable(place))
+                    attr = self._path.look(FindUsable(by_names(names)))
                     if numbers.split(attr.ino).ino == route[-1].id:
-                        return top._replace(place=place, attr=attr, route=route)
+                        return top._replace(names=names, attr=attr, route=route)
         raise NotFound(f"this path has no version {label.decode()}: `dfs history` lists those that are kept")
 
     async def newest(self) -> Version:
         """Return the newest old entry at the path. Raises NotFound, and Evicted if only its name is left."""
         if not (found := await self.timeline()):
             raise NotFound("no version or snapshot has this path")
-        if (chosen := latest(found)) is None:
+        if (chosen := self.latest(found)) is None:
             raise Evicted(f"{LOST_DATA}: restore it from a backup")
-        return chosen if self.live is None else chosen._replace(may_be_older=False)
+        return chosen if self.live is None else chosen._replace(may_be_older=not chosen.has_content_of(found[0]))
+
+    def latest(self, found: Sequence[Version]) -> Version | None:
+        """Return the first entry that has its data, of those of a deleted path, which are newest first."""
+        for chosen in found:
+            if chosen.has_data:
+                last = found[0]
+                is_last = chosen.has_content_of(last) and last.is_as_deleted and last.time_ns > self._gap_ns
+                return chosen if is_last else chosen._replace(may_be_older=True)
+        return None
 
     async def at(self, time_ns: int) -> Version:
         """Return the kept file that the path had at a time, or else its entry in the last snapshot before that time.
@@ -259,15 +283,18 @@ class Versions:
             return then
 
 
-def _show(routes: Sequence[Route], txn: ReadTxn) -> list[Version | None]:
+def _show_stored(routes: Sequence[Route], txn: ReadTxn) -> list[Version | None]:
+    """Show versions that were read in earlier transactions, and may have changed since."""
+    return [None if (record := kept.find(txn, one[-1].id)) is None else _show(txn, record, one) for one in routes]
+
+
+def _show_step(search: VersionSearch, txn: ReadTxn) -> list[tuple[Deleted, Version | None]]:
+    return [(one, _show(txn, one.versions[0], (one.versions[0],))) for one in search.step(txn)]
+
+
+def _show(txn: ReadTxn, record: kept.Version, route: Route) -> Version | None:
     assert isinstance(txn, SnapshotView)
-    found: list[Version | None] = []
-    for route in routes:
-        record = route[-1]
-        names, attr = txn.versions.path_of(record), txn.versions.attr(number_of(record.id))
-        if names is None or attr is None:
-            found.append(None)
-        else:
-            has_data = not is_evicted(txn, attr.ino)
-            found.append(Version(None, label_of(record), by_names(names), attr, record.time_ns, route, has_data))
-    return found
+    if (shown := txn.versions.show(record)) is None:
+        return None
+    names, attr, has_data = shown
+    return Version(None, label_of(record), names, attr, record.time_ns, route, has_data)

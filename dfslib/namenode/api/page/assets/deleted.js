@@ -17,9 +17,14 @@ export function showDeleted(path, signal) {
   const restoreAll = button({ id: "restore-all", hidden: true, onclick: () => restoreSome(records.matches) });
 
   async function load(loading) {
-    const { versions, more } = await ask("GET", urlOf("history", path, "op=deleted"), { signal: loading, timeoutMs: SEARCH_TIMEOUT_MS });
-    const items = versions.map(versionOf).sort((a, b) => b.endTime - a.endTime);
-    return { items, note: more ? "There are more: open a subfolder to see them." : "" };
+    let page;
+    do { // a long search answers before it has found anything
+      const after = page ? `&after=${encodeURIComponent(page.after)}` : "";
+      page = await ask("GET", urlOf("history", path, `op=deleted${after}`), { signal: loading, timeoutMs: SEARCH_TIMEOUT_MS });
+    } while (page.more && !page.versions.length && !page.missing.length);
+    const items = page.versions.map(versionOf).sort((a, b) => b.endTime - a.endTime);
+    const lost = page.missing.length && `${counted(page.missing.length, "deleted file")} can no longer be restored.`;
+    return { items, note: [lost, page.more && "There are more: open a subfolder to see them."].filter(Boolean).join(" ") };
   }
 
   async function restoreSome(versions) {
