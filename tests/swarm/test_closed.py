@@ -306,6 +306,19 @@ def test_the_gateways_serve_the_same_files(deploy, with_engine):
     assert Dav(urls[8192]).status("GET", "buckets/shared/by-s3") == 401
 
 
+def test_the_oidc_overlay_starts_while_the_provider_is_down(deploy, with_engine, tmp_path):
+    secret = tmp_path / "oidc.secret"
+    secret.write_text("client secret\r\n")
+    provider = {"ISSUER": "https://127.0.0.1:1", "REDIRECT_URL": "https://files.example.org/", "USER_GROUPS": "staff"}
+    env = {f"DFS_OIDC_{name}": value for name, value in provider.items()}
+    stack = deploy(ROOT / "deploy/oidc.yml", OIDC_SECRET=str(secret), **env)
+    stack.wait_settled()
+    refused = requests.post(stack.url.rstrip("/") + routes.LOGIN_OIDC_START, timeout=DEADLINE_S)
+    assert (refused.status_code, "Passwords and tokens still work" in refused.text) == (503, True)
+    with HttpNameNode(stack.url) as dfs:
+        assert dfs.ls("/") == []
+
+
 def test_the_redis_overlay_is_closed_and_works(deploy, with_engine, redis_image):
     stack = deploy("redis", REDIS_IMAGE=redis_image, NAME_REPLICAS="1")
     stack.wait_settled()
