@@ -34,8 +34,10 @@ from tests.swarm.stack import Stack
 
 _OVERLAYS = [] if Path("/proc/net/ip_vs").exists() else ["host-ports"]
 """The mesh needs IPVS. Without it, the same ports are published on the host."""
-_OPEN = re.compile(r"/healthz|/login|/logout|/|/page/.*|/docs(/.*)?|/openapi.json")
-"""Health checks, and the login page with its static files. None of them may depend on what the cluster holds."""
+_OPEN = re.compile(
+    r"/healthz|/login(/(password|new-password|link|oidc|oidc/start))?|/logout|/|/page/.*|/docs(/.*)?|/openapi.json"
+)
+"""Health checks, logins, and the login page with its files. None of them may depend on what the cluster holds."""
 _SECRET = "secret-name"
 _INTRODUCTION = json.dumps({"node_id": "f" * 32, "protocol": PROTOCOL_VERSION})
 """The routes for new servers check the protocol version before the credentials."""
