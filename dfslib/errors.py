@@ -62,6 +62,18 @@ class NoSuchUpload(NotFound):
     code = "ENOUPLOAD"
 
 
+class NoSuchVersion(NotFound):
+    """The key in an S3 bucket has no version with this id."""
+
+    code = "ENOVERSION"
+
+
+class IsDeleteMarker(NotFound):
+    """The version with this id is a delete marker, which has neither content nor attributes."""
+
+    code = "EDELETEMARKER"
+
+
 class NoSuchAddress(DfsError):
     """The server has no such route, as opposed to no such file. The URL is wrong or needs a newer server."""
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import Exists, InvalidArgument
 from dfslib.model import ROOT, Attr, FileType, InodeId, User
-from dfslib.tree import keys, records
+from dfslib.tree import keys, object_index, records
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, create
 from dfslib.tree.lookup import is_in_tree, path_of
@@ -153,6 +153,7 @@ def get_settings(txn: ReadTxn, ino: InodeId) -> BucketSettings:
 def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
     """Store the settings of a bucket's directory. Raises InvalidArgument if too many buckets have settings."""
     key = keys.bucket_settings(ino)
+    object_index.set_status(txn, ino, settings.config.versioning)
     if settings == _DEFAULTS:
         txn.delete(key)
         return
@@ -180,8 +181,9 @@ def _reset_unless_bucket(txn: Txn, directory: InodeId) -> None:
         return
     place = next(records.scan_names(txn, directory), None)
     found = None if place is None else find_bucket(txn, place[1].decode("latin-1"))
-    if found is None or found.attr.ino != directory:
-        txn.delete(keys.bucket_settings(directory))
+    if found is None or found.attr.ino != directory:  # its versions stay, for when it is linked again
+        versioning = object_index.status(txn, directory) if object_index.has_versions(txn, directory) else None
+        put_settings(txn, directory, BucketSettings(config=BucketConfig(versioning=versioning)))
 
 
 def _subdirectory(txn: ReadTxn, parent: InodeId, name: bytes) -> InodeId | None:

@@ -21,8 +21,10 @@ from msgspec.structs import replace
 from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
 from dfslib.tree import content, keys, projects, records, versions
 from dfslib.tree.descriptions import carry_description
+from dfslib.tree.object_index import ObjectKey
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.versions import Ancestor, Author, Reason, Version
+from dfslib.wire.objects import Original
 
 TEMPORARY_NS: Final = 10 * 10**9
 """A file that is removed on a mount at a younger age is a temporary file, and is not kept."""
@@ -68,10 +70,25 @@ class Keeper(msgspec.Struct):
     """The names of directories that have been looked up. They may have changed since."""
     stamp: int | None = None
     """`versions.age_clock`, once versions are known to be on."""
+    uid: int | None = None
+    """That of the process on a mount that has last removed or emptied a file."""
+    emptied: set[InodeId] = set()
+    """The files that have been truncated to nothing. This and the following are for object_versions.py."""
+    recorded: set[ObjectKey] = set()
+    """The keys whose versions the operation has updated itself."""
+    original: Original | None = None
+    """The id and time of the version that the operation imports."""
 
 
 KEEPER: Final[ContextVar[Keeper | None]] = ContextVar("keeper", default=None)
 """Set for the duration of an operation's `run`."""
+
+
+def get_keeper() -> Keeper:
+    """Return the keeper of the running operation, which must have come through the namenode's `Service`."""
+    keeper = KEEPER.get()
+    assert keeper is not None
+    return keeper
 
 
 def keep_entry(parent: InodeId, name: bytes, attr: Attr, now_ns: int, how: Removal) -> None:
@@ -81,7 +98,7 @@ def keep_entry(parent: InodeId, name: bytes, attr: Attr, now_ns: int, how: Remov
     """
     if (keeper := KEEPER.get()) is None:
         return
-    txn = keeper.txn
+    txn, keeper.uid = keeper.txn, how.uid
     is_kept = how.is_kept
     if is_kept and keeper.is_mount and -TEMPORARY_NS < now_ns - attr.btime_ns < TEMPORARY_NS:
         if attr.type is FileType.DIRECTORY:
@@ -105,7 +122,8 @@ def keep_tree(parent: InodeId, name: bytes, attr: Attr, how: Removal) -> None:
 def truncate(txn: Txn, ino: InodeId, size: int, now_ns: int, uid: int | None = None) -> Attr:
     """Truncate a file as `content.truncate` does. If nothing is left, a new inode keeps the content as a version."""
     if not size and (keeper := KEEPER.get()) is not None:
-        file = records.get_attr(txn, ino)
+        file, keeper.uid = records.get_attr(txn, ino), uid
+        keeper.emptied.add(ino)
         is_temporary = keeper.is_mount and -TEMPORARY_NS < now_ns - file.btime_ns < TEMPORARY_NS
         if file.type is FileType.FILE and file.size and not (is_temporary and file.ctime_ns == file.mtime_ns):
             places = list(islice(records.scan_names(keeper.txn, ino), min(file.nlink, _TRUNCATED_NAMES_MAX)))
@@ -134,7 +152,7 @@ def _keep_content(keeper: Keeper, places: Sequence[tuple[InodeId, bytes]], file:
     copy = None
     for made in filter(None, (_draft(keeper, *place, file, how, False) for place in places)):
         if copy is None:
-            copy = _sealed_copy(keeper.txn, file, made.parent)
+            copy = sealed_copy(keeper.txn, keeper.txn, file, made.parent)
             _add(keeper.txn, replace(made, id=copy.ino, attr=copy, truncated=file.ino), is_thinned=True)
         else:
             _add(keeper.txn, replace(made, attr=replace(copy, nlink=file.nlink)), is_thinned=True)
@@ -153,6 +171,24 @@ def _draft(
     return Version(attr.ino, name, keeper.now_ns, how.reason, author, attr, ancestors, 0, stamp, (), is_recursive)
 
 
+def describe_removed(keeper: Keeper, parent: InodeId, name: bytes, attr: Attr, reason: Reason, time_ns: int) -> Version:
+    """Return a version for an entry that the transaction has changed, with the directories as they were before."""
+    before = keeper.txn.initial
+    ancestors: list[Ancestor] = []
+    while not ancestors or ancestors[-1].ino != ROOT:
+        above = records.named_attr(before, parent)
+        parent, its_name = next(records.scan_names(before, parent), (ROOT, b""))
+        ancestors.append(Ancestor(above.ino, its_name, above.mode, above.uid, above.gid, above.acl))
+    author = keeper.author if keeper.uid is None else replace(keeper.author, uid=keeper.uid)
+    rank = versions.NO_DATA if attr.is_dir else _rank(time_ns - attr.btime_ns)
+    xattrs = tuple(_scan_xattrs(before, attr.ino)) if attr.is_dir else ()
+    return Version(attr.ino, name, time_ns, reason, author, attr, tuple(reversed(ancestors)), rank, 0, xattrs)
+
+
+def _rank(lifetime_ns: int) -> int:
+    return (max(0, lifetime_ns) // 10**9).bit_length()
+
+
 def _add(txn: Txn, version: Version, is_thinned: bool) -> None:
     """Complete a version's id, time, rank and extended attributes, store it, and thin the versions of its name."""
     attr, prefix = version.attr, keys.versions_of(version.parent, version.name)
@@ -168,7 +204,7 @@ def _add(txn: Txn, version: Version, is_thinned: bool) -> None:
         xattrs = tuple(_scan_xattrs(txn, attr.ino))
         version = replace(version, time_ns=time_ns, rank=versions.NO_DATA, xattrs=xattrs, quota=quota)
     else:
-        version = replace(version, time_ns=time_ns, rank=(max(0, time_ns - born_ns) // 10**9).bit_length())
+        version = replace(version, time_ns=time_ns, rank=_rank(time_ns - born_ns))
     if attr.nlink > 1 and attr.type is not FileType.DIRECTORY:
         link = replace(attr, ino=records.next_inode(txn))
         xattrs = tuple(carry_description(dict(_scan_xattrs(txn, attr.ino)), attr, link).items())
@@ -176,8 +212,9 @@ def _add(txn: Txn, version: Version, is_thinned: bool) -> None:
     versions.add(txn, version)
     if len(earlier) > LATEST:
         (key, data), (older_key, _) = earlier[-2:]
-        if keys.version_time(key) // _DAY_NS == keys.version_time(older_key) // _DAY_NS:
-            versions.drop(txn, versions.decode(data))
+        is_same_day = keys.version_time(key) // _DAY_NS == keys.version_time(older_key) // _DAY_NS
+        if is_same_day and not (thinned := versions.decode(data)).bucket:
+            versions.drop(txn, thinned)
 
 
 def _scan_xattrs(txn: ReadTxn, ino: InodeId) -> list[tuple[bytes, bytes]]:
@@ -185,12 +222,17 @@ def _scan_xattrs(txn: ReadTxn, ino: InodeId) -> list[tuple[bytes, bytes]]:
     return [(key[len(prefix) :], bytes(value)) for key, value in txn.scan(prefix, prefix_end(prefix))]
 
 
-def _sealed_copy(txn: Txn, file: Attr, parent: InodeId) -> Attr:
-    """Store a sealed file that shares the blocks of `file`, and return its attributes as if it had one name."""
-    copy = replace(file, ino=records.next_inode(txn), nlink=1)
-    content.write_extents(txn, copy.ino, content.read_extents(txn, file.ino))
-    for name, value in carry_description(dict(_scan_xattrs(txn, file.ino)), file, copy).items():
+def copy_content(txn: Txn, source: ReadTxn, file: Attr, copy: Attr) -> None:
+    """Give a new inode the extents and extended attributes that `file` has in the state `source`."""
+    content.write_extents(txn, copy.ino, content.read_extents(source, file.ino))
+    for name, value in carry_description(dict(_scan_xattrs(source, file.ino)), file, copy).items():
         txn.put(keys.xattr(copy.ino, name), value)
+
+
+def sealed_copy(txn: Txn, source: ReadTxn, file: Attr, parent: InodeId) -> Attr:
+    """Store a sealed copy of `file` as it is in the state `source`. Return its attributes as if it had one name."""
+    copy = replace(file, ino=records.next_inode(txn), nlink=1)
+    copy_content(txn, source, file, copy)
     records.add_totals(txn, files=1, bytes=copy.allocated)
     versions.seal(txn, [replace(copy, nlink=0, parent=parent)])
     return copy

@@ -69,6 +69,12 @@ have entries.
 | `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
 | `Bc` ino            | BucketSettings  | a bucket's settings, unless they are the defaults; the directory may be gone |
+| `Ov`                | (empty)         | present exactly if there is an `Ov` ino key |
+| `Ov` ino            | its status      | a directory in the tree whose settings have versioning (object_index.py) |
+| `Ok` ino node piece 0 time | ObjectVersion | a version of a key in that bucket; the time is inverted |
+| `Ok` ino node piece 1 | (empty)       | present exactly if a key continues after this piece, in another node |
+| `On` ino hash       | time            | one for each `Ok` entry whose id does not hold its time, by key and id |
+| `Oh` ino project    | int             | the bytes of the bucket's permanent versions with that project id; never 0 |
 | `Vr` hash name      | Volume          | a volume, maybe removed; `hash` is of its definitions directory (volumes.py) |
 | `Vu` hash name 0 generation | Use     | a mount of that volume, which is not removed; at most one of them claims it |
 | `Sr` slot           | Snapshot        | a snapshot (snapshots/table.py); its slot follows from its generation |
@@ -78,7 +84,7 @@ have entries.
 | `G` ino end         | start           | a range that was a hole, in a shadow file (history/snapshots/shadows.py) |
 | `Kv` parent name 0 time | Version   | a former entry (versions.py); the time is inverted, so the newest is first |
 | `Ki` id             | `Kv` key        | one for each version |
-| `Kr` project rank stamp id | (empty)  | one for each version, in the order in which they give way and expire |
+| `Kr` project rank stamp id | (empty)  | one for each version that is not permanent, in the order in which they go |
 | `Kl` ino id         | (empty)         | one for each version of a hard link or a truncation, under its file |
 | `Kh` project        | Held            | sums over the project's sealed files; absent if there are none |
 | `Kt` ino            | 0 or inode      | a detached directory whose entries become versions, or the copy it moved to |
@@ -207,6 +213,10 @@ SHARES: Final = b"L"
 SHARED_NAMES: Final = b"M"
 BUCKET_LINKS: Final = b"Bl"
 BUCKET_SETTINGS: Final = b"Bc"
+VERSIONED: Final = b"Ov"
+OBJECT_VERSIONS: Final = b"Ok"
+OBJECT_IDS: Final = b"On"
+OBJECT_CHARGES: Final = b"Oh"
 VOLUMES: Final = b"Vr"
 VOLUME_USES: Final = b"Vu"
 SERVICES: Final = b"sv"
@@ -254,6 +264,8 @@ xattrs: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, XATTRS)
 lease: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, LEASES)
 tree_locks: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, TREE_LOCKS)
 bucket_settings: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, BUCKET_SETTINGS)
+versioned: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, VERSIONED)
+object_charge: Final[Callable[[InodeId, InodeId], bytes]] = partial(_STATE2.pack, OBJECT_CHARGES)
 export: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, EXPORTS)
 project: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, PROJECTS)
 shared: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, SHARED)
@@ -429,6 +441,21 @@ def bucket_link(bucket: str) -> bytes:
 
 def bucket_of(link_key: bytes) -> str:
     return link_key[len(BUCKET_LINKS) :].decode()
+
+
+def object_node(bucket: InodeId, above: bytes) -> bytes:
+    """Return the prefix of the `Ok` keys for the S3 keys that continue the pieces `above`."""
+    return _STATE.pack(OBJECT_VERSIONS, bucket) + (b"\1" + blake2b(above, digest_size=16).digest() if above else b"\0")
+
+
+def object_id(bucket: InodeId, key: bytes, version_id: str) -> bytes:
+    return _STATE.pack(OBJECT_IDS, bucket) + blake2b(key + b"\0" + version_id.encode(), digest_size=16).digest()
+
+
+def charged_of(charge_key: bytes) -> tuple[InodeId, InodeId]:
+    """Return the bucket and the project id in an `Oh` key."""
+    _, bucket, project_id = _STATE2.unpack(charge_key)
+    return InodeId(bucket), InodeId(project_id)
 
 
 def volume(definitions: str, name: str) -> bytes:

@@ -15,6 +15,7 @@ the projects in which it has a name.
 from __future__ import annotations
 
 import enum
+from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
@@ -23,7 +24,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import CrossesProjects
 from dfslib.model import ROOT, Attr, InodeId
-from dfslib.tree import keys, records
+from dfslib.tree import keys, object_index, records
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 NO_PROJECT: Final = InodeId(0)
@@ -57,6 +58,7 @@ class ProjectRecord(msgspec.Struct, frozen=True, array_like=True):
 
     `postponed` is the quota of a project that is being restored from a snapshot (snapshots/restored_projects.py).
     `charged_bytes` is the data in snapshots that counts towards the quota, as last measured (space/charges.py).
+    `version_bytes` is the data in the noncurrent versions of its buckets.
     """
 
     usage: Usage = Usage()
@@ -65,11 +67,12 @@ class ProjectRecord(msgspec.Struct, frozen=True, array_like=True):
     shared: int = 0
     postponed: Limits | None = None
     charged_bytes: int = 0
+    version_bytes: int = 0
 
     @property
     def used_bytes(self) -> int:
         """The bytes that count towards the quota."""
-        return self.usage.bytes + self.charged_bytes
+        return self.usage.bytes + self.charged_bytes + self.version_bytes
 
 
 class Phase(enum.IntEnum):
@@ -179,6 +182,20 @@ def enclosing(txn: ReadTxn, directory: Attr) -> InodeId:
             break
         directory = parent
     return directory.project
+
+
+def paying(txn: ReadTxn, bucket: InodeId, project: InodeId) -> InodeId:
+    """Return the project that is charged for the versions in a bucket whose files had the id `project`."""
+    directory = records.find_attr(txn, bucket)
+    return (directory and enclosing(txn, directory)) or project
+
+
+def count_version_bytes(txn: ReadTxn) -> Counter[InodeId]:
+    """Return what `ProjectRecord.version_bytes` must be for each project."""
+    found = Counter[InodeId]()
+    for bucket, project, size_bytes in object_index.scan_charges(txn):
+        found[paying(txn, bucket, project)] += size_bytes
+    return found
 
 
 def is_changing(txn: ReadTxn, directory: Attr) -> bool:

@@ -20,8 +20,8 @@ from msgspec.structs import astuple, replace
 
 from dfslib.errors import QuotaExceeded
 from dfslib.model import FIRST_SNAPSHOT_INODE, Attr, InodeId
-from dfslib.tree import keys, records, uploads
-from dfslib.tree.projects import ProjectRecord, Usage, find_project
+from dfslib.tree import keys, object_index, records, uploads
+from dfslib.tree.projects import ProjectRecord, Usage, find_project, paying
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.wire.quotas import UNLIMITED, Amount, ClaimQuota
 
@@ -65,6 +65,16 @@ def _written(txn: Txn) -> Iterator[tuple[Attr | None, Attr | None]]:
                 yield old, new
 
 
+def _version_growth(txn: Txn) -> dict[InodeId, int]:
+    """Return by how many bytes the noncurrent versions in each project's buckets have grown."""
+    growth: dict[InodeId, int] = {}
+    for key in txn.writes:
+        if key[:2] == keys.OBJECT_CHARGES and (project := paying(txn, *(charged := keys.charged_of(key)))):
+            more = object_index.get_charge(txn, *charged) - object_index.get_charge(txn.initial, *charged)
+            growth[project] = growth.get(project, 0) + more
+    return growth
+
+
 def count_usage(txn: Txn) -> None:
     """Update the projects' counters from a transaction's writes. Call this once, at its end."""
     if txn.get(keys.PROJECT_COUNT) is None:
@@ -78,6 +88,9 @@ def count_usage(txn: Txn) -> None:
         if more != _NOTHING and (record := find_project(txn, project)) is not None:
             usage = Usage(*map(sum, zip(astuple(record.usage), astuple(more), strict=True)))
             txn.put(keys.project(project), records.encode(replace(record, usage=usage)))
+    for project, size in _version_growth(txn).items():
+        if (record := find_project(txn, project)) is not None:
+            txn.put(keys.project(project), records.encode(replace(record, version_bytes=record.version_bytes + size)))
 
 
 def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool, is_restore: bool = False) -> None:
@@ -87,14 +100,16 @@ def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool, is_restore:
     checked, and uses up its grant instead. A restore shares the blocks of snapshots, so their charge does not count.
 
     A file that a request by path replaces stays as an orphan until its readers are done. Its bytes count as freed,
-    unless orphans already hold more than the whole quota, so that keeping them open gains a client little.
+    unless orphans already hold more than the whole quota, so that keeping them open gains a client little. In a
+    versioned bucket they always do, because they are charged as a version instead.
     """
-    growth: dict[InodeId, Usage] = {}
+    growth = {project: Usage(size) for project, size in _version_growth(txn).items()}
+    has_versions = bool(growth)
     for old, new in _written(txn):
         if old is not None and new is not None and old.nlink and old.project != new.project:
             old = replace(old, project=new.project)  # it was there before, and is only counted now
-        is_replaced = not session and old is not None and new is not None and old.nlink and not new.nlink
-        if is_replaced and new is not None and new.project and _has_few_orphans(txn, new.project):
+        is_removed = old is not None and new is not None and old.nlink and not new.nlink and new.project
+        if is_removed and new is not None and (has_versions or (not session and _has_few_orphans(txn, new.project))):
             new = None
         for attr, sign in ((old, -1), (new, 1)):
             if attr is not None and attr.project:
@@ -113,7 +128,7 @@ def enforce_quotas(txn: Txn, session: str, *, is_acknowledged: bool, is_restore:
 def _require_within_quota(txn: ReadTxn, project: InodeId, named_bytes: int) -> None:
     """Raise QuotaExceeded if an upload has got its name without replacing the file whose quota it was using."""
     if (record := find_project(txn, project)) is not None and record.max_bytes is not None:
-        named = record.usage.bytes - record.usage.orphan_bytes
+        named = record.usage.bytes - record.usage.orphan_bytes + record.version_bytes
         _require(project, "bytes", named_bytes, named, record.max_bytes)
 
 
@@ -132,7 +147,7 @@ def require_room(txn: ReadTxn, project: InodeId, more: Amount, session: str = ""
         return UNLIMITED
     grants = dict(_scan_grants(txn, project))
     charged = 0 if is_restore else record.charged_bytes
-    used_bytes = record.usage.bytes + charged + sum(grant.pending.bytes for grant in grants.values())
+    used_bytes = record.usage.bytes + record.version_bytes + charged + sum(one.pending.bytes for one in grants.values())
     if record.max_bytes is not None and more.bytes and used_bytes + more.bytes > record.max_bytes:
         used_bytes -= uploads.replaced_bytes(txn, project)
     used_files = record.usage.files + sum(grant.pending.files for one, grant in grants.items() if one != session)

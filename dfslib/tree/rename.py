@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import CrossesProjects, Exists, InvalidArgument, IsADirectory, NotADirectory, NotEmpty, NotFound
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.tree import keys, projects, records, shared_names, teams, volumes
+from dfslib.tree import keys, object_index, projects, records, shared_names, teams, volumes
 from dfslib.tree.attrs import touch_parent
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.immutable import require_mutable
@@ -47,6 +47,7 @@ def rename(
         _require_attached_target(txn, source, target)
         projects.require_same_project(txn, source.parent, target.parent)
         _require_same_team(txn, moved, source, target)
+    _require_no_directory_in_bucket(txn, moved, source, target)
     replaced = _at(txn, target)
     if replaced is not None and noreplace:
         raise Exists
@@ -75,6 +76,8 @@ def exchange(txn: Txn, one: Name, other: Name, now_ns: int, uid: int | None = No
     projects.require_same_project(txn, one.parent, other.parent)
     _require_same_team(txn, first, one, other)
     _require_same_team(txn, second, other, one)
+    _require_no_directory_in_bucket(txn, first, one, other)
+    _require_no_directory_in_bucket(txn, second, other, one)
     for attr, place in ((first, other), (second, one)):
         if attr.is_dir and is_within(txn, place.parent, attr.ino):
             raise InvalidArgument("a directory cannot be moved below itself")
@@ -101,6 +104,12 @@ def _require_same_team(txn: Txn, moved: Attr, source: Name, target: Name) -> Non
         directory = records.get_directory(txn, target.parent)
         if directory.is_team and teams.is_entering(records.get_directory(txn, source.parent), directory):
             raise CrossesProjects("cannot rename a directory into a team folder: copy and delete instead, as mv does")
+
+
+def _require_no_directory_in_bucket(txn: Txn, moved: Attr, source: Name, target: Name) -> None:
+    """Raise CrossesProjects if a directory would move in, into or out of a versioned bucket: all its keys change."""
+    if moved.is_dir and (object_index.enclosing(txn, source.parent) or object_index.enclosing(txn, target.parent)):
+        raise CrossesProjects("cannot rename a directory in a versioned bucket: copy and delete instead, as mv does")
 
 
 def _change_team(txn: Txn, file: Attr, source: Name, target: Name, uid: int | None) -> Attr:

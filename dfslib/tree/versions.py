@@ -7,6 +7,9 @@ Only a regular file keeps its inode. It is an orphan for as long as it is open, 
 it gets a `parent`, counts towards neither a quota nor the totals, and no client can use its number. Of any other inode,
 the record has all that remains. A removed hard link keeps no data, and can be read until the file is changed or freed.
 
+A version in a versioned bucket is *permanent*: it is in the bucket's index (object_index.py) instead of `Kr`, so it
+neither expires nor gives way, and it counts towards the quota.
+
 This module stores and finds versions. keeping.py decides which are made.
 """
 
@@ -21,7 +24,8 @@ import msgspec
 from msgspec.structs import replace
 
 from dfslib.model import Attr, FileType, InodeId
-from dfslib.tree import content, extents, keys, records
+from dfslib.tree import content, extents, keys, object_index, records
+from dfslib.tree.object_index import ObjectKey
 from dfslib.tree.projects import Limits
 from dfslib.tree.transactions.engine import DamagedMetadata, ReadTxn, Txn, prefix_end
 
@@ -85,6 +89,7 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `quota` is set for the directory of a project.
     `heir` is the copy of its directory, if that has been moved across the border of a project.
     `truncated` is the file from which its inode has taken over the content.
+    `bucket` is set if it is permanent. For a file, `entry_ns` is then the time of its entry in the bucket's index.
     """
 
     id: InodeId
@@ -102,6 +107,8 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     quota: Limits | None = None
     heir: InodeId = _NONE
     truncated: InodeId = _NONE
+    bucket: InodeId = _NONE
+    entry_ns: int = 0
 
     @property
     def parent(self) -> InodeId:
@@ -111,6 +118,12 @@ class Version(msgspec.Struct, frozen=True, array_like=True, gc=False):
     def path(self) -> bytes:
         """The absolute path that it had."""
         return b"/".join([*(one.name for one in self.ancestors), self.name])
+
+    @property
+    def object_key(self) -> ObjectKey:
+        """The key of a permanent version."""
+        depth = [one.ino for one in self.ancestors].index(self.bucket)
+        return ObjectKey(self.bucket, b"/".join([*(one.name for one in self.ancestors[depth + 1 :]), self.name]))
 
     @property
     def file(self) -> InodeId:
@@ -148,6 +161,13 @@ def find(txn: ReadTxn, version_id: InodeId) -> Version | None:
     if (data := txn.get(bytes(key))) is None:
         raise DamagedMetadata(f"version {version_id} is indexed, but its record is missing")
     return decode(data)
+
+
+def get(txn: ReadTxn, version_id: InodeId) -> Version:
+    """Return a version that another key refers to."""
+    if (version := find(txn, version_id)) is None:
+        raise DamagedMetadata(f"version {version_id} is indexed, but its record is missing")
+    return version
 
 
 def scan_name(txn: ReadTxn, parent: InodeId, name: bytes, before_ns: int | None = None) -> Iterator[Version]:
@@ -207,9 +227,7 @@ def find_expired(before: int, start: bytes, limit: int, txn: ReadTxn) -> tuple[l
 
 
 def _indexed(txn: ReadTxn, index_key: bytes) -> Version:
-    if (version := find(txn, version_id := InodeId(keys.last_number(index_key)))) is None:
-        raise DamagedMetadata(f"version {version_id} is indexed, but its record is missing")
-    return version
+    return get(txn, InodeId(keys.last_number(index_key)))
 
 
 def attr_of(txn: ReadTxn, version: Version) -> Attr:
@@ -223,6 +241,10 @@ def attr_of(txn: ReadTxn, version: Version) -> Attr:
 def is_kept(txn: ReadTxn, ino: InodeId) -> bool:
     """Return whether a file without a name is a version."""
     return txn.get(keys.version_id(ino)) is not None
+
+
+def is_permanent(txn: ReadTxn, ino: InodeId) -> bool:
+    return (version := find(txn, ino)) is not None and version.bucket != _NONE
 
 
 def has_lost_data(txn: ReadTxn, version: Version) -> bool:
@@ -244,7 +266,8 @@ def add(txn: Txn, version: Version) -> None:
     key = keys.version(version.parent, version.name, version.time_ns)
     txn.put(key, records.encode(version))
     txn.put(keys.version_id(version.id), key)
-    txn.put(ranked_key(version), b"")
+    if not version.bucket:
+        txn.put(ranked_key(version), b"")
     if version.id != version.file:
         txn.put(keys.dependent(version.file, version.id), b"")
 
@@ -253,13 +276,48 @@ def ranked_key(version: Version) -> bytes:
     return keys.ranked(version.attr.project, version.rank, version.stamp, version.id)
 
 
-def drop(txn: Txn, version: Version) -> None:
-    """Delete a version. The garbage collector frees its file once that is closed, or the versions in its directory."""
+def remove(txn: Txn, version: Version) -> None:
+    """Delete the keys that `add` has written."""
     txn.delete(keys.version(version.parent, version.name, version.time_ns))
     txn.delete(keys.version_id(version.id))
-    txn.delete(ranked_key(version))
+    if not version.bucket:
+        txn.delete(ranked_key(version))
     if version.id != version.file:
         txn.delete(keys.dependent(version.file, version.id))
+
+
+def make_permanent(txn: Txn, version: Version, bucket: InodeId, entry_ns: int) -> Version:
+    txn.delete(ranked_key(version))
+    add(txn, permanent := replace(version, bucket=bucket, entry_ns=entry_ns))
+    if not version.attr.is_dir:
+        object_index.add_charge(txn, bucket, version.attr.project, version.attr.allocated)
+    return permanent
+
+
+def make_ordinary(txn: Txn, version: Version, stamp: int) -> Version:
+    """Let a permanent file, to which its bucket's index no longer refers, age from `stamp` on."""
+    object_index.add_charge(txn, version.bucket, version.attr.project, -version.attr.allocated)
+    add(txn, ordinary := replace(version, bucket=_NONE, entry_ns=0, stamp=stamp))
+    return ordinary
+
+
+def drop(txn: Txn, version: Version) -> None:
+    """Delete a version. The garbage collector frees its file once that is closed, or the versions in its directory.
+
+    A permanent directory goes with the last version in it.
+    """
+    _drop(txn, version)
+    while (above := find(txn, version.parent)) is not None and above.bucket and not has_versions(txn, above.id):
+        _drop(txn, version := above)
+
+
+def _drop(txn: Txn, version: Version) -> None:
+    remove(txn, version)
+    if version.bucket and not version.attr.is_dir:
+        if (entry := object_index.at(txn, version.object_key, version.entry_ns)) is None:
+            raise DamagedMetadata(f"version {version.id} is missing from the index of its bucket")
+        object_index.destroy(txn, version.object_key, entry)
+        object_index.add_charge(txn, version.bucket, version.attr.project, -version.attr.allocated)
     if version.attr.is_dir:
         txn.delete(keys.reaped(version.id))
         abandon(txn, version.id)

@@ -6,6 +6,7 @@ refers to no inode, so it can be applied to a bucket in another cluster.
 
 from __future__ import annotations
 
+import enum
 from typing import Annotated, Final
 
 import msgspec
@@ -34,12 +35,20 @@ class PublicAccessBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     restrict_public_buckets: bool = False
 
 
+class Versioning(enum.StrEnum):
+    """Whether new versions get ids of their own, or replace the null version. It cannot be turned off again."""
+
+    ENABLED = "Enabled"
+    SUSPENDED = "Suspended"
+
+
 class BucketConfig(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """A bucket's configuration. `policy` is JSON text, as it was sent. `encryption` is the default algorithm."""
 
     cors: Annotated[list[CorsRule], msgspec.Meta(min_length=1, max_length=CORS_RULES_MAX)] | None = None
     tags: Annotated[dict[str, str], msgspec.Meta(max_length=TAGS_MAX)] | None = None
 
+    versioning: Versioning | None = None
     policy: str | None = None
     public_access_block: PublicAccessBlock | None = None
     encryption: str | None = None

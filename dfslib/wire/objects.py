@@ -29,6 +29,8 @@ PART_BYTES_MAX: Final = 5 << 30
 NONCE_BYTES: Final = 16
 FINDS_MAX: Final = 64
 PIN_S: Final = 60.0
+NULL_VERSION: Final = "null"
+VERSION_ID_PATTERN: Final = r"\A[A-Za-z0-9._~+/=-]{1,128}\Z"
 
 Offset = Annotated[int, msgspec.Meta(ge=0, le=FILE_SIZE_MAX)]
 PartNumber = Annotated[int, msgspec.Meta(ge=1, le=PARTS_MAX)]
@@ -67,12 +69,14 @@ ANONYMOUS: Final = Caller()
 class Name(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An object. A key that ends in a slash is a directory, and the empty key is the bucket itself.
 
-    With `is_from_root` there is no bucket, and the key is a path in the whole tree.
+    With `is_from_root` there is no bucket, and the key is a path in the whole tree. `version_id` chooses a version
+    to read, change or delete, instead of the current one.
     """
 
     bucket: str
     key: bytes = b""
     is_from_root: bool = False
+    version_id: Annotated[str, msgspec.Meta(max_length=128)] = ""
 
     @property
     def directory(self) -> Name:
@@ -83,6 +87,13 @@ class Name(msgspec.Struct, frozen=True, array_like=True, gc=False):
 def tree_name(names: Sequence[bytes], *, is_dir: bool = False) -> Name:
     """Return the name of the path with these components."""
     return Name("", b"/".join((*names, b"") if is_dir else names), True)
+
+
+class Original(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The id and the time that an imported version had. It becomes the newest of its key, whatever that time."""
+
+    id: Annotated[str, msgspec.Meta(pattern=VERSION_ID_PATTERN)]
+    time_ns: Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
 class Acl(enum.StrEnum):
@@ -260,12 +271,16 @@ class FindBucket(msgspec.Struct, frozen=True, array_like=True, tag=11):
 
 
 class Find(msgspec.Struct, frozen=True, array_like=True, tag=12):
-    """Describe an object, with the layout of bytes [start, end) or of their beginning. Returns `Found`."""
+    """Describe an object, with the layout of bytes [start, end) or of their beginning. Returns `Found`.
+
+    With `with_marker`, a key whose newest version is a delete marker gives that, instead of NotFound.
+    """
 
     name: Name
     start: Offset = 0
     end: Offset = 0
     with_parts: bool = False
+    with_marker: bool = False
 
 
 class FindMany(msgspec.Struct, frozen=True, array_like=True, tag=17):
@@ -280,6 +295,16 @@ class ListKeys(msgspec.Struct, frozen=True, array_like=True, tag=13):
     name: Name
     delimiter: bytes
     start: bytes
+    limit: Annotated[int, msgspec.Meta(ge=1)]
+
+
+class ListVersions(msgspec.Struct, frozen=True, array_like=True, tag=41):
+    """List versions like `ListKeys`. Those of the key `start` begin after the id `after`. Returns `VersionListing`."""
+
+    name: Name
+    delimiter: bytes
+    start: bytes
+    after: str
     limit: Annotated[int, msgspec.Meta(ge=1)]
 
 
@@ -363,13 +388,18 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag=23):
     guard: Guard = UNGUARDED
     mtime_ns: int | None = None
     acl: Acl | None = None
+    original: Original | None = None
 
 
 class Delete(msgspec.Struct, frozen=True, array_like=True, tag=24):
-    """Remove an object if it exists or, outside a bucket, a file or a whole tree. Returns `Written`."""
+    """Remove an object if it exists or, outside a bucket, a file or a whole tree. Returns `Written`.
+
+    In a versioned bucket it adds a delete marker, unless `name` has a version id.
+    """
 
     name: Name
     guard: Guard = UNGUARDED
+    original: Original | None = None
 
 
 class SetTags(msgspec.Struct, frozen=True, array_like=True, tag=25):
@@ -428,7 +458,7 @@ class Abort(msgspec.Struct, frozen=True, array_like=True, tag=30):
 
 
 Check = GetSigningKey | VerifyV2 | GetCors
-Read = ListBuckets | FindBucket | Find | ListKeys | Prepare | ListParts | ListUploads | GetConfig
+Read = ListBuckets | FindBucket | Find | ListKeys | ListVersions | Prepare | ListParts | ListUploads | GetConfig
 Change = (
     CreateBucket | DeleteBucket | Configure | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
     | Abort | SetAcl
@@ -463,7 +493,10 @@ class Buckets(msgspec.Struct, frozen=True, array_like=True, tag=32):
 
 
 class Found(msgspec.Struct, frozen=True, array_like=True, tag=33):
-    """An object, and where the bytes from the requested start to `end` are. Gaps between extents are zeros."""
+    """An object, and where the bytes from the requested start to `end` are. Gaps between extents are zeros.
+
+    It has a `version_id` if its bucket is versioned. Of a delete marker, only that and the modification time are set.
+    """
 
     attr: Attr
     description: Description
@@ -472,6 +505,8 @@ class Found(msgspec.Struct, frozen=True, array_like=True, tag=33):
     holders: dict[BlockId, list[NodeId]] = {}
     deferred: dict[BlockId, bytes] = {}
     parts: PartList | None = None
+    version_id: str = ""
+    is_marker: bool = False
 
     @property
     def size(self) -> int:
@@ -498,6 +533,22 @@ class Listing(msgspec.Struct, frozen=True, array_like=True, tag=34):
 
     keys: list[Listed]
     resume: bytes | None
+
+
+class ListedVersion(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A version or, without an `id`, a common prefix. A delete marker has no ETag."""
+
+    listed: Listed
+    id: str = ""
+    is_latest: bool = False
+
+
+class VersionListing(msgspec.Struct, frozen=True, array_like=True, tag=51):
+    """Some versions in order. Unless `resume` is None, more may follow with that as `start`, and this `after`."""
+
+    versions: list[ListedVersion]
+    resume: bytes | None
+    after: str = ""
 
 
 class Prepared(msgspec.Struct, frozen=True, array_like=True, tag=35):
@@ -527,15 +578,17 @@ class Uploads(msgspec.Struct, frozen=True, array_like=True, tag=37):
 
 
 class Written(msgspec.Struct, frozen=True, array_like=True, tag=38, gc=False):
-    """A change is durable. The fields describe the inode that it wrote, if any."""
+    """A change is durable. The fields describe the inode that it wrote, if any, and its S3 version."""
 
     ino: InodeId = InodeId(0)
     mtime_ns: int = 0
     created: bool = False
     version: int = 0
+    version_id: str = ""
+    is_marker: bool = False
 
 
 ObjectResult = (
     Verdict | FoundBucket | Buckets | Found | FoundMany | Listing | Prepared | Parts | Uploads | Written
-    | Configured
+    | Configured | VersionListing
 )  # fmt: skip

@@ -11,19 +11,19 @@ from aiohttp import web
 
 from dfslib.errors import DfsError
 from dfslib.gateway.node import Cluster
-from dfslib.gateway.s3 import acls, buckets, configuration, cors, listing, multipart, reading, writing
+from dfslib.gateway.s3 import acls, buckets, configuration, cors, listing, multipart, reading, versioning, writing
 from dfslib.gateway.s3.authentication import Authenticator
 from dfslib.gateway.s3.documents import document, fields
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
 from dfslib.gateway.s3.forms import post_object
 from dfslib.gateway.s3.metadata import require_supported
-from dfslib.gateway.s3.request import HEADERS_IN_URL, Request, check_key
+from dfslib.gateway.s3.request import HEADERS_IN_URL, Request, check_key, check_version_id
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.ports import Ports
 from dfslib.transfer.body import require_whole_body, send_continue
 from dfslib.transfer.http_errors import close_if_body_is_unread
 from dfslib.wire import routes
-from dfslib.wire.objects import Caller
+from dfslib.wire.objects import NULL_VERSION, Caller
 from dfslib.wire.s3_actions import Action
 
 log = logging.getLogger("dfs.s3")
@@ -39,7 +39,8 @@ _ON_BUCKETS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
     ("GET", "versions"): (listing.list_versions, Action.LIST_BUCKET_VERSIONS),
     ("GET", "uploads"): (listing.list_uploads, Action.LIST_BUCKET_MULTIPART_UPLOADS),
     ("GET", "location"): (buckets.get_location, Action.GET_BUCKET_LOCATION),
-    ("GET", "versioning"): (buckets.get_versioning, Action.GET_BUCKET_VERSIONING),
+    ("GET", "versioning"): (versioning.get_versioning, Action.GET_BUCKET_VERSIONING),
+    ("PUT", "versioning"): (versioning.put_versioning, Action.PUT_BUCKET_VERSIONING),
     ("GET", "acl"): (acls.get_acl, Action.GET_BUCKET_ACL),
     ("PUT", "acl"): (acls.put_bucket_acl, Action.PUT_BUCKET_ACL),
     ("GET", "cors"): (cors.get_cors, Action.GET_BUCKET_CORS),
@@ -75,6 +76,7 @@ _SUBRESOURCES: Final = frozenset({
     "retention", "select", "session", "torrent", "website",
 }).union(name for _, name in (*_ON_BUCKETS, *_ON_OBJECTS) if name)  # fmt: skip
 """The parameters that select an operation of S3. One that DFS lacks gets 501."""
+_WRITING: Final = frozenset({("PUT", ""), ("POST", "uploads"), ("PUT", "uploadId"), ("POST", "uploadId")})
 _PLAIN_PARAMETERS: Final = frozenset({"x-id", "versionId", "AWSAccessKeyId", "Expires", "Signature"})
 """A change with any other parameter is refused: it may be an operation that S3 has gained, and not a plain PUT."""
 
@@ -114,6 +116,8 @@ class S3App:
             return cors.preflight(request)
         check_key(name.key)
         selector = _selector(request)
+        if name.version_id and check_version_id(name.version_id) != NULL_VERSION and (method, selector) in _WRITING:
+            raise S3Error("InvalidArgument", "a request that writes an object cannot choose its version id")
         if method in ("PUT", "POST"):
             require_whole_body(request.http)
         if (method, selector) == ("POST", "") and name.bucket and not name.key:
@@ -123,7 +127,6 @@ class S3App:
         if is_change and not request.caller.key:
             raise S3Error("AccessDenied", "the request is not signed: create a key with `dfs s3 key create`")
         require_supported(request.headers)
-        writing.require_null_version(request.query.get("versionId"))
         if not name.bucket and (method, selector, name.key) == ("GET", "", b""):
             return await buckets.list_buckets(cluster, request)
         if not name.bucket or (route := (_ON_OBJECTS if name.key else _ON_BUCKETS).get((method, selector))) is None:

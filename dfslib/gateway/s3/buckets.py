@@ -76,8 +76,3 @@ async def head(cluster: Cluster, request: Request) -> web.Response:
 async def get_location(cluster: Cluster, request: Request) -> web.Response:
     await find_bucket(cluster, request)
     return document("LocationConstraint")
-
-
-async def get_versioning(cluster: Cluster, request: Request) -> web.Response:
-    await find_bucket(cluster, request)
-    return document("VersioningConfiguration")

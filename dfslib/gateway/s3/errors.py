@@ -10,7 +10,7 @@ from dfslib.transfer.body import StalledBody
 
 _STATUSES: Final = {
     403: "AccessDenied AccessForbidden InvalidAccessKeyId RequestTimeTooSkewed SignatureDoesNotMatch",
-    404: "NoSuchBucket NoSuchCORSConfiguration NoSuchKey NoSuchTagSet NoSuchUpload",
+    404: "NoSuchBucket NoSuchCORSConfiguration NoSuchKey NoSuchTagSet NoSuchUpload NoSuchVersion",
     405: "MethodNotAllowed",
     409: "BucketAlreadyExists BucketNotEmpty ConditionalRequestConflict KeyConflict",
     411: "MissingContentLength",
@@ -36,11 +36,13 @@ _CODES: Final[dict[type[DfsError], str]] = {
     errors.InUse: "KeyConflict",
     errors.InvalidArgument: "InvalidArgument",
     errors.IsADirectory: "KeyConflict",
+    errors.IsDeleteMarker: "MethodNotAllowed",
     errors.LimitReached: "SlowDown",
     errors.NameTooLong: "KeyTooLongError",
     errors.NoSpace: "InsufficientStorage",
     errors.NoSuchBucket: "NoSuchBucket",
     errors.NoSuchUpload: "NoSuchUpload",
+    errors.NoSuchVersion: "NoSuchVersion",
     errors.NotADirectory: "KeyConflict",
     errors.NotEmpty: "BucketNotEmpty",
     errors.NotFound: "NoSuchKey",

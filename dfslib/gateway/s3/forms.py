@@ -73,8 +73,8 @@ async def post_object(cluster: Cluster, authenticator: Authenticator, request: R
     if not (redirect.isascii() and redirect.isprintable()):
         raise S3Error("InvalidArgument", "success_action_redirect must be a URL")
     body = Body(_content(file, request), form, sizes)
-    description = await store_object(cluster, caller, name, body, template, UNGUARDED, acl)
-    headers = metadata.written_headers(description) | {"Location": request.location(name)}
+    headers = await store_object(cluster, caller, name, body, template, UNGUARDED, acl)
+    headers["Location"] = request.location(name)
     if redirect:
         result = urlencode({"bucket": name.bucket, "key": name.key, "etag": headers["ETag"]})
         return web.Response(status=303, headers=headers | {"Location": f"{redirect}{'?&'['?' in redirect]}{result}"})

@@ -13,7 +13,7 @@ from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import OWNER, Xml, document, element, fields, joined, timestamp
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.multipart import parse_upload_id
-from dfslib.gateway.s3.request import Request, check_key, is_utf8, to_bytes, to_text
+from dfslib.gateway.s3.request import Request, check_key, check_version_id, is_utf8, to_bytes, to_text
 from dfslib.wire import objects as wire
 from dfslib.wire.objects import Listed, Name
 
@@ -101,11 +101,11 @@ async def _list(cluster: Cluster, request: Request, query: _Query, after: bytes)
     return _Page([one for one in page if one.etag], [one.key for one in page if not one.etag], last)
 
 
-def _objects(query: _Query, page: _Page, tag: str, more: Xml) -> Xml:
+def _objects(query: _Query, page: _Page, more: Xml) -> Xml:
     """Describe a page. This is written out because it runs for each key, and only the key needs escaping."""
     objects = [
-        f"<{tag}>{element('Key', query.shown(one.key))}<LastModified>{timestamp(one.mtime_ns)}</LastModified>"
-        f'<ETag>"{one.etag}"</ETag><Size>{one.size}</Size><StorageClass>STANDARD</StorageClass>{more}</{tag}>'
+        f"<Contents>{element('Key', query.shown(one.key))}<LastModified>{timestamp(one.mtime_ns)}</LastModified>"
+        f'<ETag>"{one.etag}"</ETag><Size>{one.size}</Size><StorageClass>STANDARD</StorageClass>{more}</Contents>'
         for one in page.objects
     ]
     return Xml("".join(objects) + query.prefixes(page.prefixes))
@@ -121,7 +121,7 @@ async def list_objects(cluster: Cluster, request: Request) -> web.Response:
         fields(Name=query.name.bucket, Marker=query.shown(marker), MaxKeys=query.limit),
         query.described(),
         fields(IsTruncated=page.last is not None, NextMarker=None if page.last is None else query.marker(page.last)),
-        _objects(query, page, "Contents", fields(Owner=OWNER)),
+        _objects(query, page, fields(Owner=OWNER)),
     )
 
 
@@ -138,20 +138,51 @@ async def _list_objects_v2(cluster: Cluster, request: Request) -> web.Response:
             IsTruncated=page.last is not None,
             NextContinuationToken=None if page.last is None else urlsafe_b64encode(page.last).decode(),
         ),
-        _objects(query, page, "Contents", fields(Owner=OWNER if request.query.get("fetch-owner") == "true" else None)),
+        _objects(query, page, fields(Owner=OWNER if request.query.get("fetch-owner") == "true" else None)),
     )
 
 
 async def list_versions(cluster: Cluster, request: Request) -> web.Response:
     query, marker = _Query.of(request), _marker(request, "key-marker")
-    page = await _list(cluster, request, query, marker)
+    id_marker = check_version_id(request.query.get("version-id-marker", ""))
+    if id_marker and not marker:
+        raise S3Error("InvalidArgument", "a version-id-marker needs a key-marker")
+    start: bytes | None = marker + b"\0" if marker and not id_marker else marker
+    after, found = id_marker, list[wire.ListedVersion]()
+    if (common := query.common_prefix(marker)) is not None:
+        start, after = wire.key_after_prefix(common), ""
+    while start is not None and len(found) <= query.limit:  # one more shows whether the page is the last
+        call = wire.ListVersions(query.name, query.delimiter, start, after, query.limit + 1 - len(found))
+        listing = await cluster.namenode.call(request.caller, call, wire.VersionListing)
+        found, start, after = found + listing.versions, listing.resume, listing.after
+    page = found[: query.limit]
+    last = page[-1] if page and len(found) > len(page) else None
     return document(
         "ListVersionsResult",
         fields(Name=query.name.bucket, MaxKeys=query.limit, KeyMarker=query.shown(marker)),
-        fields(VersionIdMarker=request.query.get("version-id-marker", ""), IsTruncated=page.last is not None),
-        None if page.last is None else fields(NextKeyMarker=query.marker(page.last), NextVersionIdMarker="null"),
+        fields(VersionIdMarker=id_marker, IsTruncated=last is not None),
+        None
+        if last is None
+        else fields(NextKeyMarker=query.marker(last.listed.key), NextVersionIdMarker=last.id or None),
         query.described(),
-        _objects(query, page, "Version", fields(VersionId="null", IsLatest=True, Owner=OWNER)),
+        Xml("".join([_version(query, one) for one in page if one.id])),
+        query.prefixes([one.listed.key for one in page if not one.id]),
+    )
+
+
+def _version(query: _Query, version: wire.ListedVersion) -> str:
+    """Describe a version or a delete marker. Only the key needs escaping."""
+    one = version.listed
+    common = (
+        f"{element('Key', query.shown(one.key))}<VersionId>{version.id}</VersionId>"
+        f"<IsLatest>{'true' if version.is_latest else 'false'}</IsLatest>"
+        f"<LastModified>{timestamp(one.mtime_ns)}</LastModified><Owner>{OWNER}</Owner>"
+    )
+    if not one.etag:
+        return f"<DeleteMarker>{common}</DeleteMarker>"
+    return (
+        f'<Version>{common}<ETag>"{one.etag}"</ETag><Size>{one.size}</Size>'
+        "<StorageClass>STANDARD</StorageClass></Version>"
     )
 
 

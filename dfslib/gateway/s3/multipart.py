@@ -20,6 +20,7 @@ from dfslib.gateway.s3.documents import OWNER, document, element, fields, malfor
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.reading import part_number
 from dfslib.gateway.s3.request import Request, check_key, parse_number, to_text
+from dfslib.gateway.s3.versioning import new_version_headers
 from dfslib.gateway.s3.writing import COPY_SOURCE, checksum_fields, checksum_of, with_source
 from dfslib.model import InodeId
 from dfslib.wire import objects as wire
@@ -134,14 +135,15 @@ async def complete(cluster: Cluster, request: Request) -> web.Response:
     if not 0 < len(listed) <= PARTS_MAX:
         raise malformed(f"it must list 1 to {PARTS_MAX} parts")
     try:
-        description = await retry_if_replaced(request, lambda: _join(cluster, request, listed))
+        description, written = await retry_if_replaced(request, lambda: _join(cluster, request, listed))
     except SourceChanged as error:
         raise S3Error("InvalidPart", error.message) from None
     except NoSuchUpload as error:  # this may be a retry of a request whose response was lost
         try:
-            description = (await cluster.namenode.call(request.caller, wire.Find(name), Found)).description
+            found = await cluster.namenode.call(request.caller, wire.Find(name), Found)
         except NotFound:
             raise error from None
+        description, written = found.description, Written(version_id=found.version_id)
         if description.upload != str(upload):
             raise
     return document(
@@ -151,10 +153,11 @@ async def complete(cluster: Cluster, request: Request) -> web.Response:
         ),
         checksum_fields(description.algorithm, description.checksum),
         fields(ChecksumType=checksums.type_of(description.checksum) if description.checksum else None),
+        headers=new_version_headers(written),
     )
 
 
-async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> Description:
+async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> tuple[Description, Written]:
     page = await _list(cluster, request, 0, _PAGE)
     stored, settings, version = {part.number: part for part in page.parts}, page.settings, page.version
     while page.more:
@@ -173,8 +176,7 @@ async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> De
         upload, version, [part.number for part in parts], PartList([part.size for part in parts], sums)
     )
     put = wire.Put(request.name, joined, description, metadata.write_guard(request.headers), acl=settings.acl)
-    await cluster.namenode.call(request.caller, put, Written, is_long=True)
-    return description
+    return description, await cluster.namenode.call(request.caller, put, Written, is_long=True)
 
 
 def _chosen_parts(listed: list[Element], stored: dict[int, Part], algorithm: str) -> list[Part]:

@@ -22,6 +22,7 @@ from dfslib.gateway.s3.metadata import (
     validators_of,
 )
 from dfslib.gateway.s3.request import Request, parse_number
+from dfslib.gateway.s3.versioning import version_headers
 from dfslib.model import FILE_SIZE_MAX
 from dfslib.wire.conditions import http_date, range_applies
 from dfslib.wire.content_types import content_type
@@ -46,10 +47,12 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
     is_head, (first, last) = request.http.method == "HEAD", asked or (0, None)
     start = 0 if first is None else min(first, FILE_SIZE_MAX)
     end = 0 if is_head or number or first is None else FILE_SIZE_MAX if last is None else min(last + 1, FILE_SIZE_MAX)
-    found = await cluster.lookups.find(request.caller, Find(request.name, start, end, bool(number)))
+    found = await cluster.lookups.find(request.caller, Find(request.name, start, end, bool(number), True))
+    if found.is_marker:
+        raise _marker_error(request, found)
     headers, selected = _headers(request, found), validators_of(found)
     if conditions_of(request.headers).is_known(selected):
-        kept = ("ETag", "Last-Modified", "cache-control", "expires")
+        kept = ("ETag", "Last-Modified", "cache-control", "expires", "x-amz-version-id")
         return web.Response(status=304, headers={name: headers[name] for name in kept if name in headers})
     span, checksum = range(found.size), found.description.checksum
     if number:
@@ -75,6 +78,15 @@ async def _get(cluster: Cluster, request: Request) -> web.StreamResponse:
     return await stream(request, status, headers | request.extra_headers, pieces)
 
 
+def _marker_error(request: Request, marker: Found) -> S3Error:
+    """Add a delete marker to the headers of the response, and return the error for reading it."""
+    request.extra_headers |= version_headers(marker)
+    if not request.name.version_id:
+        return S3Error("NoSuchKey", "the key does not exist")
+    request.extra_headers |= {"Last-Modified": http_date(marker.attr.mtime_ns), "Allow": "DELETE"}
+    return S3Error("MethodNotAllowed", "this version is a delete marker")
+
+
 def _headers(request: Request, found: Found) -> dict[str, str]:
     description = found.description
     headers = {name: as_ascii(name, value) for name, value in description.headers.items() if is_sendable(name, value)}
@@ -92,6 +104,8 @@ def _headers(request: Request, found: Found) -> dict[str, str]:
         headers["Content-Security-Policy"] = _SANDBOX
     if description.tags:
         headers["x-amz-tagging-count"] = str(len(description.tags))
+    if found.version_id:
+        headers["x-amz-version-id"] = found.version_id
     headers["X-Content-Type-Options"] = "nosniff"
     headers["ETag"] = f'"{description.etag}"'
     headers["Last-Modified"] = http_date(found.attr.mtime_ns)
@@ -152,7 +166,8 @@ async def get_attributes(cluster: Cluster, request: Request) -> web.Response:
         "ObjectSize": found.size,
     }
     chosen = fields(**{name: value for name, value in values.items() if name in wanted})
-    return document("GetObjectAttributesResponse", chosen, headers={"Last-Modified": http_date(found.attr.mtime_ns)})
+    headers = version_headers(found) | {"Last-Modified": http_date(found.attr.mtime_ns)}
+    return document("GetObjectAttributesResponse", chosen, headers=headers)
 
 
 def _describe_parts(request: Request, parts: PartList, algorithm: str) -> str:
@@ -178,5 +193,6 @@ def _describe_parts(request: Request, parts: PartList, algorithm: str) -> str:
 
 
 async def get_tagging(cluster: Cluster, request: Request) -> web.Response:
-    tags = (await cluster.namenode.call(request.caller, Find(request.name), Found)).description.tags
-    return document("Tagging", element("TagSet", *(element("Tag", fields(Key=k, Value=v)) for k, v in tags.items())))
+    found = await cluster.namenode.call(request.caller, Find(request.name), Found)
+    tags = (element("Tag", fields(Key=key, Value=value)) for key, value in found.description.tags.items())
+    return document("Tagging", element("TagSet", *tags), headers=version_headers(found))

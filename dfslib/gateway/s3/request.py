@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 from urllib.parse import quote, unquote_plus, unquote_to_bytes
@@ -13,10 +14,11 @@ from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.signatures import ChunkSigner
 from dfslib.model import NAME_MAX, PATH_MAX
 from dfslib.transfer.browsers import forwarded, is_https
-from dfslib.wire.objects import ANONYMOUS, Name
+from dfslib.wire.objects import ANONYMOUS, VERSION_ID_PATTERN, Name
 
 _KEY_BYTES_MAX: Final = 1024
 _DIGITS_MAX: Final = 19
+_VERSION_ID: Final = re.compile(VERSION_ID_PATTERN)
 HEADERS_IN_URL: Final = frozenset({
     "cache-control", "content-disposition", "content-encoding", "content-language", "content-md5", "content-type",
     "if-match", "if-modified-since", "if-none-match", "if-unmodified-since", "range",
@@ -48,7 +50,8 @@ class Request:
         path = unquote_to_bytes(to_bytes(self.raw_path))[1:]
         self.hosted_bucket: Final = _bucket_in_host(http.headers.get("Host", ""), domains)
         bucket, _, key = (to_bytes(self.hosted_bucket), b"", path) if self.hosted_bucket else path.partition(b"/")
-        self.name: Final = Name(bucket[:NAME_MAX].decode("ascii", "replace"), key)
+        version_id = self.query.get("versionId", "") if key and self.pairs else ""
+        self.name: Final = Name(bucket[:NAME_MAX].decode("ascii", "replace"), key, False, version_id)
         self.caller = ANONYMOUS
         self.chunk_signer: ChunkSigner | None = None
         self.extra_headers: dict[str, str] = {}
@@ -100,6 +103,13 @@ def check_key(key: bytes, *, is_new: bool = False) -> None:
         raise S3Error("KeyTooLongError", f"a key can have at most {_KEY_BYTES_MAX} bytes")
     if is_new and not is_utf8(to_text(key)):
         raise S3Error("InvalidURI", "a key must be UTF-8")
+
+
+def check_version_id(version_id: str) -> str:
+    """Return a version id, which may be empty. Raises S3Error if no version can have it."""
+    if version_id and not _VERSION_ID.match(version_id):
+        raise S3Error("InvalidArgument", "the version id is not valid", ArgumentName="versionId")
+    return version_id
 
 
 def is_utf8(text: str) -> bool:

@@ -7,19 +7,20 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from typing import Final
-from urllib.parse import unquote_to_bytes
+from urllib.parse import unquote, unquote_to_bytes
 from xml.etree.ElementTree import Element
 
 from aiohttp import web
 
-from dfslib.errors import ConditionFailed, DfsError, SourceChanged
+from dfslib.errors import ConditionFailed, DfsError, IsDeleteMarker, SourceChanged
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, metadata
 from dfslib.gateway.s3.acls import object_acl
 from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body, read_document
 from dfslib.gateway.s3.documents import Xml, document, element, fields, malformed, timestamp
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
-from dfslib.gateway.s3.request import Request, check_key, to_bytes
+from dfslib.gateway.s3.request import Request, check_key, check_version_id, to_bytes
+from dfslib.gateway.s3.versioning import new_version_headers, version_headers
 from dfslib.wire import objects as wire
 from dfslib.wire.conditions import Conditions
 from dfslib.wire.objects import Acl, Caller, Description, Found, Name, Written
@@ -41,26 +42,26 @@ async def put_object(cluster: Cluster, request: Request) -> web.Response:
     template = Description("", headers=metadata.stored_headers(headers), tags=metadata.tags_in_header(headers))
     body, guard = Body.of(request, OBJECT_BYTES_MAX), metadata.write_guard(headers)
     acl = await object_acl(cluster, request)
-    description = await store_object(cluster, request.caller, request.name, body, template, guard, acl)
-    return web.Response(headers=metadata.written_headers(description))
+    return web.Response(headers=await store_object(cluster, request.caller, request.name, body, template, guard, acl))
 
 
 async def store_object(
     cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, guard: wire.Guard, acl: Acl | None
-) -> Description:
-    """Store a body as an object with the headers and tags of `template`, and return its description."""
+) -> dict[str, str]:
+    """Store a body as an object with the headers and tags of `template`, and return the headers of the response."""
 
     def describe() -> Description:
         return Description(body.md5, body.algorithm, body.checksum(body.algorithm), template.headers, template.tags)
 
-    await cluster.uploads.store(
+    written = await cluster.uploads.store(
         caller,
         wire.Prepare(name, body.size or 0, guard),
         body.pieces(),
         lambda source: wire.Put(name, source, describe(), guard, acl=acl),
         is_sized=body.size is not None,
     )
-    return describe()
+    headers = metadata.written_headers(describe())
+    return headers | new_version_headers(written) if written.version_id else headers
 
 
 Copy = Callable[[Cluster, Request, Name, Found], Awaitable[web.Response]]
@@ -73,22 +74,22 @@ async def with_source(cluster: Cluster, request: Request, copy: Copy) -> web.Res
     if not key:
         raise S3Error("InvalidArgument", f"{COPY_SOURCE} must be BUCKET/KEY")
     check_key(key)
-    require_null_version(version)
-    source = Name(bucket.decode("ascii", "replace"), key)
+    source = Name(bucket.decode("ascii", "replace"), key, False, check_version_id(unquote(version)))
     for _ in range(_COPY_ATTEMPTS):
-        found = await cluster.namenode.call(request.caller, wire.Find(source), Found)
+        try:
+            found = await cluster.namenode.call(request.caller, wire.Find(source), Found)
+        except IsDeleteMarker:
+            raise S3Error("InvalidRequest", "the source of a copy cannot be a delete marker") from None
         if metadata.conditions_of(request.headers, f"{COPY_SOURCE}-").is_known(metadata.validators_of(found)):
             raise ConditionFailed("the source of the copy has not been modified")
         try:
-            return await copy(cluster, request, source, found)
+            response = await copy(cluster, request, source, found)
         except SourceChanged:
             continue
+        if found.version_id:
+            response.headers["x-amz-copy-source-version-id"] = found.version_id
+        return response
     raise S3Error("SlowDown", "the source of the copy keeps being replaced")
-
-
-def require_null_version(version: str | None) -> None:
-    if version not in (None, "", "null"):
-        raise S3Error("InvalidArgument", "buckets have no versions, so the only version id is null")
 
 
 async def checksum_of(cluster: Cluster, caller: Caller, name: Name, found: Found, span: range, algorithm: str) -> str:
@@ -107,7 +108,9 @@ async def _copy(cluster: Cluster, request: Request, source: Name, found: Found) 
     headers, old, caller = request.headers, found.description, request.caller
     new_headers, new_tags = _is_replaced(request, "metadata"), _is_replaced(request, "tagging")
     algorithm = checksums.parse_algorithm(headers.get("x-amz-checksum-algorithm", ""))
-    if source == request.name and not (new_headers or algorithm or "x-amz-storage-class" in headers):
+    is_version = source.version_id and found.version_id  # copying an old version onto its key restores it
+    is_same = not is_version and (source.bucket, source.key) == (request.name.bucket, request.name.key)
+    if is_same and not (new_headers or algorithm or "x-amz-storage-class" in headers):
         raise S3Error("InvalidRequest", "copying an object to itself must change its metadata")
     description = Description(
         old.etag,
@@ -125,6 +128,7 @@ async def _copy(cluster: Cluster, request: Request, source: Name, found: Found) 
         "CopyObjectResult",
         fields(LastModified=timestamp(written.mtime_ns), ETag=f'"{description.etag}"'),
         checksum_fields(description.algorithm, description.checksum),
+        headers=new_version_headers(written),
     )
 
 
@@ -140,10 +144,9 @@ def _is_replaced(request: Request, what: str) -> bool:
 
 
 async def delete_object(cluster: Cluster, request: Request) -> web.Response:
-    await cluster.namenode.call(
-        request.caller, wire.Delete(request.name, metadata.write_guard(request.headers)), Written
-    )
-    return web.Response(status=204)
+    delete = wire.Delete(request.name, metadata.write_guard(request.headers))
+    written = await cluster.namenode.call(request.caller, delete, Written)
+    return web.Response(status=204, headers=version_headers(written) if written.version_id else None)
 
 
 async def delete_objects(cluster: Cluster, request: Request) -> web.Response:
@@ -160,8 +163,11 @@ async def delete_objects(cluster: Cluster, request: Request) -> web.Response:
             index, one = waiting.popleft()
             named = fields(Key=one.findtext("Key"), VersionId=one.findtext("VersionId"))
             try:
-                await _delete_listed(cluster, request, one)
-                results[index] = Xml() if is_quiet else element("Deleted", named)
+                written = await _delete_listed(cluster, request, one)
+                marker = (
+                    fields(DeleteMarker=True, DeleteMarkerVersionId=written.version_id) if written.is_marker else None
+                )
+                results[index] = Xml() if is_quiet else element("Deleted", named, marker)
             except (S3Error, DfsError) as failure:
                 error = s3_error(failure)
                 if error.code == "ServiceUnavailable":  # each further key would wait as long
@@ -177,23 +183,23 @@ async def delete_objects(cluster: Cluster, request: Request) -> web.Response:
     return document("DeleteResult", *results)
 
 
-async def _delete_listed(cluster: Cluster, request: Request, listed: Element) -> None:
+async def _delete_listed(cluster: Cluster, request: Request, listed: Element) -> Written:
     key = listed.findtext("Key", "").encode()
     check_key(key)
-    require_null_version(listed.findtext("VersionId"))
+    name = Name(request.name.bucket, key, False, check_version_id(listed.findtext("VersionId", "").strip()))
     if listed.findtext("Size") or listed.findtext("LastModifiedTime"):
         raise not_implemented("conditions on the size or time of an object")
     etag = listed.findtext("ETag", "")[:100]
     guard = wire.Guard(Conditions(metadata.quoted(etag))) if etag else wire.UNGUARDED
-    await cluster.namenode.call(request.caller, wire.Delete(Name(request.name.bucket, key), guard), Written)
+    return await cluster.namenode.call(request.caller, wire.Delete(name, guard), Written)
 
 
 async def put_tagging(cluster: Cluster, request: Request) -> web.Response:
     tags = metadata.tags_in_document(await read_document(request, "Tagging"))
-    await cluster.namenode.call(request.caller, wire.SetTags(request.name, tags), Written)
-    return web.Response()
+    written = await cluster.namenode.call(request.caller, wire.SetTags(request.name, tags), Written)
+    return web.Response(headers=version_headers(written))
 
 
 async def delete_tagging(cluster: Cluster, request: Request) -> web.Response:
-    await cluster.namenode.call(request.caller, wire.SetTags(request.name, {}), Written)
-    return web.Response(status=204)
+    written = await cluster.namenode.call(request.caller, wire.SetTags(request.name, {}), Written)
+    return web.Response(status=204, headers=version_headers(written))

@@ -15,6 +15,7 @@ from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.principal import Principal
 from dfslib.tree.descriptions import describe
 from dfslib.tree.lookup import find
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.conditions import Conditions, Selected, validators
@@ -25,6 +26,7 @@ class Preconditions(NamedTuple):
     """The conditional headers of a request for `target` (RFC 9110, 13). They see only the files that `who` may see.
 
     WebDAV adds the `clauses` of its `If` header, of which one must hold (RFC 4918, 10.4). They refer to `locks`.
+    In S3 they may be about a `version` of the target.
     """
 
     target: RequestPath
@@ -32,6 +34,7 @@ class Preconditions(NamedTuple):
     who: Principal
     clauses: Sequence[Clause] = ()
     locks: Locks | None = None
+    version: ByPath | None = None
 
     @contextmanager
     def holding(self, txn: ReadTxn) -> Iterator[None]:
@@ -66,7 +69,8 @@ class Preconditions(NamedTuple):
         try:
             if not target.path.is_literal:
                 return validators(find(txn, target.path))
-            attr = (existing_resource if target.bucket is None else existing_object)(txn, target).attr
+            look = existing_resource if target.bucket is None else existing_object
+            attr = (look if self.version is None else self.version.look)(txn, target).attr
         except AccessDenied:  # the client must not learn what is there
             raise
         except DfsError:

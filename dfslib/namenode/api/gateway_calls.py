@@ -13,8 +13,8 @@ from typing import Final, cast
 
 from msgspec.structs import replace
 
-from dfslib.errors import BlockGone, DfsError, FileTooLarge, NotFound
-from dfslib.model import Extent
+from dfslib.errors import AccessDenied, BlockGone, DfsError, FileTooLarge, NoSuchBucket, NotFound
+from dfslib.model import Extent, Rights
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.access.conditions import Preconditions
 from dfslib.namenode.access.limits import Limits
@@ -30,6 +30,7 @@ from dfslib.namenode.operations.by_path.literal import place_of
 from dfslib.namenode.operations.by_path.locks import LockedOnMount, Locks
 from dfslib.namenode.operations.by_path.multipart import slot_of
 from dfslib.namenode.operations.by_path.uploads import AbortUpload, BeginUpload, WritePart
+from dfslib.namenode.operations.by_path.versioned import object_at, versioned_key
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.session import Session
@@ -128,7 +129,7 @@ class GatewayCalls:
                 if context is None or not caller.key:  # anonymous access depends on the bucket
                     context = Context(who=self._callers.principal(caller, call))
                 try:
-                    found = self._service.look(Find(place_of(call.name, literal.existing_object), call), context)
+                    found = self._service.look(Find(object_at(call.name), call), context)
                 except NotFound as error:
                     if type(error) is not NotFound:
                         raise
@@ -142,6 +143,8 @@ class GatewayCalls:
         self, session: Session, call: wire.Change | wire.Prepare | webdav.Change, context: Context
     ) -> Result:
         context, locks = self._guarded(call, context)
+        if getattr(call, "original", None) is not None and context.who.rights is not Rights.ADMIN:
+            raise AccessDenied("only a key with admin rights can set the id and the time of a version")
         if s3.is_for_directory(call):
             if isinstance(call, wire.Prepare):  # of a body whose length is unknown
                 return wire.Prepared(0)
@@ -163,8 +166,12 @@ class GatewayCalls:
             done = await self._dav.change(call, context, locks)
         else:
             done = await s3.change(self._files, call, context)
-        attr = done.attr
-        return wire.Written() if attr is None else wire.Written(attr.ino, attr.mtime_ns, done.created, attr.version)
+        attr, _, version_id, is_marker = done
+        if version_id and version_id != call.name.version_id and not self._engine.read(partial(_is_versioned, call)):
+            version_id, is_marker = "", False  # it is that of another bucket, in or around this one
+        if attr is None:
+            return wire.Written(version_id=version_id, is_marker=is_marker)
+        return wire.Written(attr.ino, attr.mtime_ns, done.created, attr.version, version_id, is_marker)
 
     def _guarded(self, call: _Call, context: Context) -> tuple[Context, Locks | None]:
         """Add a call's preconditions to its context, and return that with the locks, which only WebDAV obeys."""
@@ -175,9 +182,9 @@ class GatewayCalls:
         locks = Locks(self._dav.locker, who.token, guard.tokens) if is_dav else None
         if guard.clauses or guard.conditions != NO_CONDITIONS:
             target = place_of(call.name, literal.any_entry).target
-            context = replace(
-                context, holding=Preconditions(target, guard.conditions, who, guard.clauses, locks).holding
-            )
+            version = object_at(call.name) if isinstance(call, wire.Delete) and call.name.version_id else None
+            conditions = Preconditions(target, guard.conditions, who, guard.clauses, locks, version)
+            context = replace(context, holding=conditions.holding)
         return context, locks
 
     async def _store(self, session: Session, operation: Store, source: wire.Source, context: Context) -> Done:
@@ -204,8 +211,15 @@ class GatewayCalls:
             isinstance(call, wire.DeleteBucket | webdav.Copy | webdav.Move | webdav.Lock)
             or (isinstance(call, wire.Delete) and call.name.is_from_root)
             or (isinstance(call, wire.ListKeys) and call.delimiter != b"/")
+            or isinstance(call, wire.ListVersions)
         )
         await self._paths.recall(self._engine.read(partial(_paths_of, call, who)), is_deep=is_deep, may_wait=may_wait)
+
+
+def _is_versioned(call: wire.Change | webdav.Change, txn: ReadTxn) -> bool:
+    with suppress(NoSuchBucket):
+        return versioned_key(txn, place_of(call.name, literal.any_entry).target) is not None
+    return False
 
 
 def _paths_of(call: _Call, who: Principal, txn: ReadTxn) -> list[TreePath]:
@@ -218,7 +232,7 @@ def _paths_of(call: _Call, who: Principal, txn: ReadTxn) -> list[TreePath]:
 
 def _names_of(call: _Call) -> Iterator[wire.Name]:
     assert not isinstance(call, wire.ListBuckets)
-    yield call.name.directory if isinstance(call, wire.ListKeys) else call.name
+    yield call.name.directory if isinstance(call, wire.ListKeys | wire.ListVersions) else call.name
     if isinstance(call, wire.Put | wire.PutPart) and isinstance(call.source, wire.Copied):
         yield call.source.source
     if isinstance(call, webdav.Copy | webdav.Move):
@@ -243,15 +257,15 @@ def _store_of(call: wire.Prepare | wire.Put | wire.PutPart | wire.Stage, locks: 
     put = Put(place, parents=not call.name.is_from_root, locks=locks)
     if not isinstance(call, wire.Put):
         return put
-    return replace(put, description=call.description, acl=call.acl, change=AttrChange(mtime_ns=call.mtime_ns))
+    change = AttrChange(mtime_ns=call.mtime_ns if call.original is None else call.original.time_ns)
+    return replace(put, description=call.description, acl=call.acl, change=change, original=call.original)
 
 
 def _source_of(source: wire.Staged | wire.Copied | wire.Joined) -> Source:
     if isinstance(source, wire.Staged):
         return Uploaded(Upload(source.staging.ino, source.staging.nonce), source.size)
     if isinstance(source, wire.Copied):
-        place = place_of(source.source, literal.existing_object)
-        return Copied(place, source.ino, source.version, range(source.start, source.end))
+        return Copied(object_at(source.source), source.ino, source.version, range(source.start, source.end))
     upload = Upload(source.upload.ino, source.upload.nonce, is_multipart=True)
     return Joined(upload, source.version, source.numbers, source.parts)
 

@@ -36,10 +36,12 @@ class Remembered(NamedTuple):
     attr: Attr | None
     created: bool = False
     fingerprint: Fingerprint | None = None
+    version_id: str = ""
+    is_marker: bool = False
 
     @property
     def done(self) -> Done:
-        return Done(self.attr, self.created)
+        return Done(self.attr, self.created, self.version_id, self.is_marker)
 
 
 class SessionRequest(Identity):
@@ -66,6 +68,8 @@ class _Slot(msgspec.Struct, frozen=True, array_like=True):
     stamp: int
     attr: Attr | None
     created: bool
+    version_id: str = ""
+    is_marker: bool = False
 
 
 _decode_slot = msgspec.msgpack.Decoder(_Slot).decode
@@ -86,7 +90,9 @@ def find_remembered(txn: ReadTxn, identity: Identity) -> Remembered | None:
     """Return the stored result and fingerprint of the request with this identity, if any."""
     if isinstance(identity, SessionRequest):
         slot = None if (data := txn.get(identity.id)) is None else _decode_slot(data)
-        return Remembered(slot.attr, slot.created) if slot is not None and slot.seq == identity.seq else None
+        if slot is None or slot.seq != identity.seq:
+            return None
+        return Remembered(slot.attr, slot.created, None, slot.version_id, slot.is_marker)
     data = txn.get(keys.request(identity.id))
     return None if data is None else _decode(data)
 
@@ -108,7 +114,7 @@ def once(txn: Txn, identity: Identity | None, fn: Callable[[], Done], stamp: Cal
         txn.put(identity.id, _encode(_Slot(identity.seq, stamp(), *done)))
         return done, earlier is not None
     done = fn()
-    txn.put(keys.request(identity.id), _encode(Remembered(*done, identity.fingerprint)))
+    txn.put(keys.request(identity.id), _encode(Remembered(done.attr, done.created, identity.fingerprint)))
     records.put_state(txn, keys.request_time(stamp(), identity.id))
     return done, False
 
@@ -118,7 +124,7 @@ def _find_earlier(txn: ReadTxn, request: SessionRequest) -> Done | None:
         session, _, seq = name.rpartition(":")
         for _, slot in _scan_slots(txn, keys.result_slots(session)):
             if str(slot.seq) == seq and request.about in (None, None if slot.attr is None else slot.attr.ino):
-                return Done(slot.attr, slot.created)
+                return Done(slot.attr, slot.created, slot.version_id, slot.is_marker)
     return None
 
 

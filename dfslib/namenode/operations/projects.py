@@ -51,7 +51,8 @@ class SetProject(Operation, frozen=True):
         record = projects.find_project(txn, top.ino)
         is_new = record is None
         if record is None:
-            top, record = _begin(txn, top, self.leased_among, PROJECTS_MAX), ProjectRecord()
+            top = _begin(txn, top, self.leased_among, PROJECTS_MAX)
+            record = ProjectRecord(version_bytes=projects.count_version_bytes(txn)[top.ino])
         elif projects.find_phase(txn, top.ino) is Phase.REMOVING:
             raise InvalidArgument("this project is being removed: wait until `dfs project ls` no longer lists it")
         if (due := record.postponed) is not None:

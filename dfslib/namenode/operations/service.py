@@ -26,6 +26,7 @@ from dfslib.namenode.operations.recalls import Change, Held, Recalls
 from dfslib.runtime.logs import Event
 from dfslib.tree import keys, records
 from dfslib.tree.keeping import KEEPER, Keeper
+from dfslib.tree.object_versions import TreeTooLarge, record_versions, remove_some
 from dfslib.tree.operations.operation import Done, Operation, Query
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn
 from dfslib.tree.versions import Author
@@ -215,9 +216,13 @@ class Service:
                     if context.prepare is not None:
                         context.prepare(txn)
                     now_ns = self.now_ns()
-                    outer = KEEPER.set(Keeper(txn, author, now_ns, context.session != "", self._keeps_versions))
+                    keeper = Keeper(txn, author, now_ns, context.session != "", self._keeps_versions)
+                    outer = KEEPER.set(keeper)
                     try:
-                        return recorded.run(txn, now_ns) if gate is None else gate.run(txn, recorded, context, now_ns)
+                        done = recorded.run(txn, now_ns) if gate is None else gate.run(txn, recorded, context, now_ns)
+                        if txn.before(keys.VERSIONED) is not None and (made := record_versions(keeper)) is not None:
+                            return Done(done.attr, done.created, made.id, made.is_marker)
+                        return done
                     finally:
                         KEEPER.reset(outer)
 
@@ -246,6 +251,10 @@ class Service:
                 except _MayBeRunning as refused:
                     assert programs is not None
                     await programs.require_stopped(refused.inodes)
+                except TreeTooLarge as large:
+                    step = partial(self._remove_some, large.directory, author, context)
+                    while not await self.transact(step, context.by):
+                        pass
                 except QuotaExceeded as error:
                     if room is None:
                         raise
@@ -263,6 +272,17 @@ class Service:
         if sync is not None:  # the source was written again meanwhile, and may never rest
             await sync()
         return outcome
+
+    def _remove_some(self, directory: InodeId, author: Author, context: Context, txn: Txn) -> bool:
+        """Remove a part of a tree in a versioned bucket, which `author` may remove. Return whether it is empty."""
+        outer = KEEPER.set(keeper := Keeper(txn, author, self.now_ns(), False, self._keeps_versions))
+        try:
+            is_empty = remove_some(txn, directory, keeper.now_ns)
+            record_versions(keeper)
+            check_change(txn, context)
+            return is_empty
+        finally:
+            KEEPER.reset(outer)
 
     @contextmanager
     def observed_by(self, observer: Observer) -> Iterator[None]:

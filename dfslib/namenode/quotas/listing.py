@@ -55,9 +55,9 @@ def _describe(txn: ReadTxn, found: Sequence[tuple[InodeId, ProjectRecord]], who:
         usage, state = record.usage, _STATES[projects.find_phase(txn, project)]
         bodies.append(
             ProjectBody(
-                id=project, path=path, path_bytes=path_bytes, state=state, bytes=usage.bytes, files=usage.files,
-                directories=usage.directories, max_bytes=record.max_bytes, max_files=record.max_files,
-                unnamed_bytes=usage.orphan_bytes, charged_bytes=record.charged_bytes,
+                id=project, path=path, path_bytes=path_bytes, state=state, bytes=usage.bytes + record.version_bytes,
+                files=usage.files, directories=usage.directories, max_bytes=record.max_bytes,
+                max_files=record.max_files, unnamed_bytes=usage.orphan_bytes, charged_bytes=record.charged_bytes,
                 shared_files=record.shared, exports=exports[project],
             )
         )  # fmt: skip

@@ -29,7 +29,7 @@ from dfslib.namenode.sessions.scopes import below, departures, visible_among
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.unreported_opens import UnreportedOpens
 from dfslib.runtime.logs import event
-from dfslib.tree import keys
+from dfslib.tree import keys, object_index
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn, Writes, prefix_end
 from dfslib.wire.leases import ALL_OF_THEM, Level, Recall, Release
 from dfslib.wire.pushes import Waiting
@@ -155,6 +155,10 @@ class Leases:
         def visible(holder: Holder, items: list[Leased]) -> list[Leased]:
             return visible_among(txn.initial, holder, items)
 
+        if keys.VERSIONED in txn.writes and (
+            held := below(txn, list(object_index.scan_versioned(txn)), self.table.owners.copy())
+        ):
+            raise Held({}, held)
         by, written = _holder_of(change.by), written_by(txn.writes)
         self.table.claim(change, by, written, is_new, self._monotonic(), visible)
         if written.names and (scoped := self.table.scoped_apart_from(by)):

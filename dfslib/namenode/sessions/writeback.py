@@ -22,7 +22,7 @@ from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.table import Sessions
 from dfslib.namenode.sessions.writing import Writing
-from dfslib.tree import keys, records
+from dfslib.tree import keys, object_index, records
 from dfslib.tree.lookup import is_in_tree
 from dfslib.tree.operations.mount_requests import commits_in, followed
 from dfslib.tree.operations.operation import Query
@@ -62,6 +62,8 @@ def _describe(txn: ReadTxn, ino: InodeId, *, with_names: bool) -> wire.Grant:
     if not is_in_tree(txn, ino):  # reaping a detached tree recalls nothing
         return wire.Grant(None)
     if is_changing(txn, attr):  # the mount could not tell where the project's border is
+        return wire.Grant(None)
+    if object_index.enclosing(txn, ino):  # each change there is a version, in the order of its commit
         return wire.Grant(None)
     if not with_names:
         return wire.Grant(attr)

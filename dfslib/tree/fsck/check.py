@@ -17,6 +17,7 @@ from dfslib.tree import extents, keys, records, stripes
 from dfslib.tree.copies import lacking, wanted_copies
 from dfslib.tree.deferred import find_deferred, scan_deferred
 from dfslib.tree.exports import scan_exports
+from dfslib.tree.fsck.object_check import check_objects
 from dfslib.tree.fsck.problem import Problem
 from dfslib.tree.fsck.project_check import check_projects
 from dfslib.tree.fsck.version_check import check_versions
@@ -138,6 +139,7 @@ def check(txn: ReadTxn) -> Iterator[Problem]:
     yield from _check_exports(txn)
     yield from check_volumes(txn)
     yield from check_versions(txn)
+    yield from check_objects(txn)
     yield from _check_xattrs(txn)
     yield from _check_chunks(txn)
     yield from _check_chunk_lists(txn)

@@ -32,12 +32,17 @@ def check_projects(txn: ReadTxn, *, has_ids: bool = True) -> Iterator[Problem]:
             if attr.project == attr.ino and attr.ino not in known:
                 yield Problem("directory has its own project id, but no project record", attr.ino)
     sharing = Counter(project for homes in shared.values() for project in homes)
+    version_bytes = projects.count_version_bytes(txn)
     for project, record in known.items():
         top = records.find_attr(txn, project)
         if top is None or not top.is_dir or top.project != project:
             yield Problem("a project's directory is missing or lacks its id", project)
         if record.usage != usages[project]:
             yield Problem(f"project records {record.usage}, but its inodes add up to {usages[project]}", project)
+        if record.version_bytes != version_bytes[project]:
+            yield Problem(
+                f"project has {version_bytes[project]} bytes of versions, not {record.version_bytes}", project
+            )
         if record.shared != sharing[project]:
             yield Problem(f"project records {record.shared} shared files, but {sharing[project]} are listed", project)
     for ino in shared:

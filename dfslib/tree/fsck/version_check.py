@@ -13,21 +13,22 @@ from dfslib.tree.versions import Held, Version
 
 
 def check_versions(txn: ReadTxn) -> Iterator[Problem]:
-    count, dependents, last = 0, 0, records.last_inode(txn)
+    count, ranked, dependents, last = 0, 0, 0, records.last_inode(txn)
     held: defaultdict[InodeId, Held] = defaultdict(Held)
     for key, data in txn.scan(keys.VERSIONS, prefix_end(keys.VERSIONS)):
         version = versions.decode(data)
-        count += 1
+        count, ranked = count + 1, ranked + (not version.bucket)
         if key != keys.version(version.parent, version.name, version.time_ns) or version.id > last:
             yield Problem("version does not match its key, or has an id that was never allocated", version.id)
-        if txn.get(keys.version_id(version.id)) != key or txn.get(versions.ranked_key(version)) is None:
+        is_ranked = txn.get(versions.ranked_key(version)) is not None
+        if txn.get(keys.version_id(version.id)) != key or is_ranked == bool(version.bucket):
             yield Problem("version is missing from an index", version.id)
         if version.id != version.file:
             dependents += 1
             if txn.get(keys.dependent(version.file, version.id)) is None:
                 yield Problem("version is missing from the index by file", version.id)
         yield from _check_inode(txn, version, held)
-    for prefix, wanted in ((keys.VERSION_IDS, count), (keys.RANKED, count), (keys.DEPENDENTS, dependents)):
+    for prefix, wanted in ((keys.VERSION_IDS, count), (keys.RANKED, ranked), (keys.DEPENDENTS, dependents)):
         if (extra := sum(1 for _ in txn.scan(prefix, prefix_end(prefix))) - wanted) > 0:
             yield Problem(f"an index of versions has {extra} keys without a version")
     stored = dict(versions.scan_held(txn))

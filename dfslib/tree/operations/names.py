@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import enum
+from itertools import islice
 
-from dfslib.errors import Exists
+from dfslib.errors import CrossesProjects, Exists
+from dfslib.model import InodeId
+from dfslib.tree import object_index, records
 from dfslib.tree.create import NewInode, create, create_unnamed, make_directories
 from dfslib.tree.keeping import DELETE, Removal
 from dfslib.tree.link import link
@@ -126,4 +129,14 @@ class Link(Operation, frozen=True):
         ino = self.inode.number(txn)
         with self.place.naming():
             parent, name, _ = self.place.entry(txn)
-            return Done(link(txn, ino, parent, name, now_ns), created=True)
+            attr = link(txn, ino, parent, name, now_ns)
+            if attr.nlink > 1 and object_index.any_versioned(txn):
+                _require_unversioned(txn, ino, parent)
+            return Done(attr, created=True)
+
+
+def _require_unversioned(txn: Txn, ino: InodeId, parent: InodeId) -> None:
+    """Refuse a hard link in or from a versioned bucket, where a write would change several keys."""
+    others = (directory for directory, _ in islice(records.scan_names(txn, ino), 2))
+    if any(object_index.enclosing(txn, directory) for directory in (parent, *others)):
+        raise CrossesProjects("a versioned bucket has no hard links: copy the file instead")

@@ -17,10 +17,15 @@ AnyTxn = TypeVar("AnyTxn", bound=ReadTxn)
 
 
 class Done(NamedTuple):
-    """The result of an operation: the attributes to return, if any, and whether it created an entry."""
+    """The result of an operation: the attributes to return, if any, and whether it created an entry.
+
+    In a versioned bucket, `version_id` is the version that it has made, changed or deleted, which may be a marker.
+    """
 
     attr: Attr | None
     created: bool = False
+    version_id: str = ""
+    is_marker: bool = False
 
 
 class Operation(msgspec.Struct, frozen=True):

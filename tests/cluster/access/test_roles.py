@@ -180,6 +180,7 @@ read  GET    bucket versions
 read  GET    bucket uploads
 read  GET    bucket location
 read  GET    bucket versioning
+write PUT    bucket versioning
 read  GET    bucket acl
 read  PUT    bucket acl
 read  GET    bucket cors
@@ -207,6 +208,7 @@ S3_BODIES = {
     b"</CORSRule></CORSConfiguration>",
     "delete": b"<Delete><Object><Key>file</Key></Object></Delete>",
     "tagging": b"<Tagging><TagSet></TagSet></Tagging>",
+    "versioning": b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
     "uploadId": b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>%b</ETag></Part>"
     b"</CompleteMultipartUpload>" % md5(b"part").hexdigest().encode(),
 }

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, NotADirectory, NotFound
 from dfslib.gateway.s3.listing import list_objects, list_versions
 from dfslib.gateway.s3.request import Request
-from dfslib.namenode.api.s3 import calls, listing
+from dfslib.namenode.api.s3 import calls, listing, version_listing
 from dfslib.namenode.operations.by_path.changes import Put
 from dfslib.namenode.operations.by_path.literal import object_or_new, place_of
 from dfslib.namenode.operations.principal import ANYBODY
@@ -108,7 +108,8 @@ def test_pages_add_up_to_the_sorted_keys(
     query = query | {"prefix": prefix, "delimiter": delimiter, "max-keys": size, "encoding-type": "url", first: after}
     found: list[bytes] = []
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(listing, "_EXAMINED_MAX", step)
+        patch.setattr(listing, "EXAMINED_MAX", step)
+        patch.setattr(version_listing, "EXAMINED_MAX", step)
         for _ in range(len(keys) + 1):
             page = page_of(txn, operation, query)
             assert len(keys_in(page)) <= size

@@ -30,7 +30,7 @@ from dfslib.wire.bucket_config import BucketConfig
 from dfslib.wire.webdav import DavCall
 
 _PUBLIC: Final = Principal(rights=Rights.READ, user=ANYONE, is_trusted=True)
-_PUBLIC_CALLS: Final = (wire.FindBucket, wire.Find, wire.ListKeys)
+_PUBLIC_CALLS: Final = (wire.FindBucket, wire.Find, wire.ListKeys, wire.ListVersions)
 _DAYS: Final = (-8, 1)
 """The first and last day, from today, for which keys are derived. A presigned URL lasts up to a week."""
 _KEY_ID_MAX: Final = 64
@@ -80,7 +80,9 @@ class Callers:
         if caller.key:
             cache = self._clients.cache
             return cache.find((caller.key,)) or cache.load((caller.key,), partial(self._with_expiry, caller))
-        if isinstance(call, _PUBLIC_CALLS) and self._settings(call.name.bucket).is_public:
+        if isinstance(call, _PUBLIC_CALLS) and (settings := self._settings(call.name.bucket)).is_public:
+            if settings.config.versioning and (call.name.version_id or isinstance(call, wire.ListVersions)):
+                raise AccessDenied("only the current versions in a public bucket are public")
             return _PUBLIC
         raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
 

@@ -7,9 +7,11 @@ from typing import Any
 from dfslib.errors import InvalidArgument, NoSuchBucket, NotFound
 from dfslib.namenode.api.s3 import changes, configuration, queries
 from dfslib.namenode.api.s3.listing import ListKeys
+from dfslib.namenode.api.s3.version_listing import ListVersions
 from dfslib.namenode.files.service import FileService
-from dfslib.namenode.operations.by_path.changes import Delete
+from dfslib.namenode.operations.by_path.changes import Delete, DeleteVersion
 from dfslib.namenode.operations.by_path.literal import any_entry, existing_object, marker_or_new, place_of
+from dfslib.namenode.operations.by_path.versioned import object_at
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.principal import Principal
 from dfslib.tree.operations.names import RemovalKind
@@ -20,9 +22,11 @@ from dfslib.wire import objects as wire
 def query_of(call: object, who: Principal) -> Query[Any]:
     match call:
         case wire.Find(name):
-            return queries.Find(place_of(name, existing_object), call)
+            return queries.Find(object_at(name), call)
         case wire.ListKeys(name):
             return ListKeys(place_of(name.directory, any_entry), call)
+        case wire.ListVersions(name):
+            return ListVersions(place_of(name.directory, any_entry), call)
         case wire.FindBucket(name):
             return queries.FindBucket(place_of(wire.Name(name.bucket), any_entry))
         case wire.GetConfig(name, kind):
@@ -47,15 +51,17 @@ def is_for_directory(call: object) -> bool:
 
 def operation_of(call: object, who: Principal) -> Operation:
     match call:
-        case wire.Delete(name):
-            return Delete(place_of(name, existing_object), RemovalKind.EITHER, scope=who.scope)
+        case wire.Delete(name) if name.version_id:
+            return DeleteVersion(place_of(name, any_entry), name.version_id, who.scope)
+        case wire.Delete(name, original=original):
+            return Delete(place_of(name, existing_object), RemovalKind.EITHER, scope=who.scope, original=original)
         case wire.Put(name, source, wire.Description() as description, acl=acl):
-            copied = place_of(source.source, existing_object) if isinstance(source, wire.Copied) else None
+            copied = object_at(source.source) if isinstance(source, wire.Copied) else None
             return changes.PutMarker(place_of(name, marker_or_new), description, acl, copied)
         case wire.SetTags(name, tags):
-            return changes.SetTags(place_of(name, existing_object), tags)
+            return changes.SetTags(object_at(name), tags)
         case wire.SetAcl(name, acl):
-            return changes.SetAcl(place_of(name, existing_object), acl)
+            return changes.SetAcl(object_at(name), acl)
         case wire.Configure(name, kinds, values):
             return configuration.Configure(place_of(wire.Name(name.bucket), any_entry), kinds, values, who)
         case wire.DeleteBucket(name):

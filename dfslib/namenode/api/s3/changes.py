@@ -13,9 +13,10 @@ from dfslib.namenode.operations.by_path.changes import PathOperation, find_targe
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
+from dfslib.namenode.operations.by_path.versioned import opened, version_id_of
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import READ, SEARCH, may, require
-from dfslib.tree import buckets, records
+from dfslib.tree import buckets, object_index, records
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
 from dfslib.tree.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.tree.exports import require_entries
@@ -66,6 +67,9 @@ class DeleteBucket(PathOperation, frozen=True):
             raise NotPermitted("this bucket is a link to a directory: remove it with `dfs s3 bucket unlink`")
         self.scope.require_removable(bucket.path)
         _require_no_objects(txn, bucket.attr.ino)
+        if object_index.has_versions(txn, bucket.attr.ino):
+            raise NotEmpty("the bucket still has versions or delete markers: delete them with their version ids")
+        object_index.set_status(txn, bucket.attr.ino, None)
         remove_name(txn, Location(bucket.attr.parent, bucket.path[-1], bucket.attr), RemovalKind.TREE, now_ns)
         return Done(None)
 
@@ -111,7 +115,9 @@ class SetAcl(PathOperation, frozen=True):
         if (attr := self.place.attr(txn)).is_dir:
             return Done(apply_directory_acl(txn, attr, self.acl, now_ns))
         bucket = get_bucket(txn, self.place.target.bucket)
-        return Done(apply_acl(txn, bucket, self.place.entry(txn), self.acl, now_ns, is_written=False))
+        location, version_id = self.place.entry(txn), version_id_of(txn, self.place.target, attr)
+        with opened(txn, attr):
+            return Done(apply_acl(txn, bucket, location, self.acl, now_ns, is_written=False), version_id=version_id)
 
 
 class SetTags(PathOperation, frozen=True):
@@ -123,4 +129,6 @@ class SetTags(PathOperation, frozen=True):
         attr = self.place.attr(txn)
         require(user_of(txn), attr, READ)
         value = encode_description(attr, replace(describe(txn, attr), tags=self.tags))
-        return Done(set_xattr(txn, attr.ino, OBJECT, value, now_ns))
+        version_id = version_id_of(txn, self.place.target, attr)
+        with opened(txn, attr):
+            return Done(set_xattr(txn, attr.ino, OBJECT, value, now_ns), version_id=version_id)

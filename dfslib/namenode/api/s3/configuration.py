@@ -9,12 +9,15 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, InvalidArgument
+from dfslib.model import ROOT
 from dfslib.namenode.operations.by_path.changes import PathOperation
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.principal import Principal
 from dfslib.security.modes import SEARCH, WRITE, require
-from dfslib.tree import buckets, records
+from dfslib.tree import buckets, object_index, records
 from dfslib.tree.buckets import Bucket
+from dfslib.tree.exports import require_entries
+from dfslib.tree.lookup import is_below
 from dfslib.tree.operations.operation import Done, Query, unrestricted
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
@@ -53,9 +56,23 @@ class Kind(NamedTuple):
     apply: Callable[[Txn, Configuring], None] = lambda _txn, _change: None
 
 
+def _apply_versioning(txn: Txn, change: Configuring) -> None:
+    if change.new.versioning is None and change.old.versioning is not None:
+        raise InvalidArgument("versioning cannot be turned off once it has been enabled: suspend it instead")
+    if change.old.versioning is None and change.new.versioning is not None:
+        top = change.bucket.attr
+        require_entries(txn, top.ino)
+        known = {ROOT: False} | {top.ino: True}
+        others = [one for one in object_index.scan_versioned(txn) if one != top.ino]
+        is_inside = top.ino != ROOT and object_index.enclosing(txn, top.parent)
+        if is_inside or any(is_below(txn, one, known) for one in others):
+            raise InvalidArgument("cannot enable versioning: this bucket is inside a versioned bucket, or contains one")
+
+
 KINDS: Final = {
     "cors": Kind(Setter.WRITER),
     "tags": Kind(Setter.WRITER),
+    "versioning": Kind(Setter.OWNER, _apply_versioning),
 }
 """By field name, in the order in which several are applied."""
 

@@ -24,9 +24,9 @@ from dfslib.tree.transactions.engine import ReadTxn, prefix_end
 from dfslib.wire import objects as wire
 from dfslib.wire.objects import Listed, Listing, key_after_prefix
 
-_EXAMINED_MAX: Final = 256
+EXAMINED_MAX: Final = 256
 """Entries per call: about 3 ms of the event loop, and at most 1 MiB of keys."""
-_RESTART_COST: Final = 4
+RESTART_COST: Final = 4
 """Finding the key after a common prefix costs about as much as examining this many entries."""
 _SLASH: Final = ord("/")
 
@@ -58,9 +58,9 @@ def _list(txn: ReadTxn, top: Attr, call: wire.ListKeys) -> Listing:
     require(user, top, LIST)
     require_entries(txn, top.ino)
     found: list[Listed] = []
-    start, budget = max(call.start, prefix), _EXAMINED_MAX
+    start, budget = max(call.start, prefix), EXAMINED_MAX
     while start.startswith(prefix):
-        for key, dentry in _walk(txn, top.ino, directory.key, start, is_deep=delimiter != b"/"):
+        for key, dentry in walk(txn, top.ino, directory.key, start, is_deep=delimiter != b"/"):
             if not key.startswith(prefix):
                 return Listing(found, None)
             if len(found) == call.limit or budget <= 0:
@@ -71,13 +71,13 @@ def _list(txn: ReadTxn, top: Attr, call: wire.ListKeys) -> Listing:
                 has_keys, cost = _has_keys(txn, dentry.ino)
                 found += [Listed(key)] if has_keys else []
                 budget -= cost
-            elif (listed := _listed(txn, key, dentry, user)) is None:
+            elif (listed := describe_entry(txn, key, dentry, user)) is None:
                 continue
             elif cut < 0:
                 found.append(listed)
             else:
                 found.append(Listed(key[: cut + len(delimiter)]))
-                start, budget = key_after_prefix(found[-1].key), budget - _RESTART_COST - key.count(b"/")
+                start, budget = key_after_prefix(found[-1].key), budget - RESTART_COST - key.count(b"/")
                 break
         else:
             break
@@ -92,7 +92,7 @@ def _has_keys(txn: ReadTxn, top: InodeId) -> tuple[bool, int]:
     """
     levels, examined, is_unsigned = [iter([Dentry(top, FileType.DIRECTORY)])], 0, user_of(txn) == ANYONE
     with suppress(AccessDenied):
-        while levels and examined < _EXAMINED_MAX:
+        while levels and examined < EXAMINED_MAX:
             if (dentry := next(levels[-1], None)) is None:
                 levels.pop()
                 continue
@@ -109,7 +109,8 @@ def _has_keys(txn: ReadTxn, top: InodeId) -> tuple[bool, int]:
     return bool(levels), examined
 
 
-def _listed(txn: ReadTxn, key: bytes, dentry: Dentry, user: User | None) -> Listed | None:
+def describe_entry(txn: ReadTxn, key: bytes, dentry: Dentry, user: User | None) -> Listed | None:
+    """Return what a listing shows of an entry, or None if it is no object that the user may see."""
     attr = records.named_attr(txn, dentry.ino)
     if (attr.is_dir and not may(user, attr, LIST)) or not is_object(txn, attr):
         return None
@@ -119,7 +120,7 @@ def _listed(txn: ReadTxn, key: bytes, dentry: Dentry, user: User | None) -> List
     return Listed(key, etag, 0 if attr.is_dir else attr.size, attr.mtime_ns)
 
 
-def _walk(txn: ReadTxn, top: InodeId, top_key: bytes, start: bytes, *, is_deep: bool) -> _Entries:
+def walk(txn: ReadTxn, top: InodeId, top_key: bytes, start: bytes, *, is_deep: bool) -> _Entries:
     """Yield the key and entry of the directory `top` and of what is below it, in order, from the key `start` on.
 
     `start` begins with `top_key`. A directory precedes its contents, which are included only with `is_deep`.

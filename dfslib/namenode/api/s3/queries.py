@@ -6,17 +6,19 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
-from dfslib.errors import AccessDenied
+from dfslib.errors import AccessDenied, IsDeleteMarker, NotFound
+from dfslib.model import Attr, FileType
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import ANYONE, is_publishable
+from dfslib.namenode.operations.by_path.versioned import version_id_of, versioned_key
 from dfslib.namenode.operations.queries import locate_blocks
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import LIST, READ, SEARCH, may, require
-from dfslib.tree import buckets, records
+from dfslib.tree import buckets, keys, object_index, records
 from dfslib.tree.content import read_some
-from dfslib.tree.descriptions import describe, find_parts
-from dfslib.tree.operations.operation import Query, user_of
+from dfslib.tree.descriptions import EMPTY_ETAG, describe, find_parts
+from dfslib.tree.operations.operation import Query, unrestricted, user_of
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.tree.uploads import Upload
@@ -74,22 +76,41 @@ class Find(Query[wire.Found], frozen=True):
     call: wire.Find
 
     def read(self, txn: ReadTxn) -> wire.Found:
-        call, attr = self.call, self.place.attr(txn)
+        call = self.call
+        try:
+            attr = self.place.attr(txn)
+        except NotFound as error:
+            if not call.with_marker or (marker := self._find_marker(txn, error)) is None:
+                raise
+            return marker
         require(user := user_of(txn), attr, READ)
         if user == ANYONE and not is_publishable(txn, attr):
             raise AccessDenied
         description = describe(txn, attr)
         parts = find_parts(txn, attr, description) if call.with_parts else None
+        version_id = "" if txn.get(keys.VERSIONED) is None else version_id_of(txn, self.place.target, attr)
         end = 0 if attr.is_dir else min(call.end, attr.size)
         if call.start >= end:
-            return wire.Found(attr, description, parts=parts)
+            return wire.Found(attr, description, parts=parts, version_id=version_id)
+        txn = txn if attr.nlink else unrestricted(txn)  # a user's view hides sealed files
         extents, rest = read_some(txn, attr.ino, call.start, end, _EXTENTS_MAX)
         holders, deferred = locate_blocks(txn, extents, _DEFERRED_BYTES_MAX)
         for index, extent in enumerate(extents) if deferred else ():
             if deferred.get(extent.block) == b"":  # its data did not fit
                 extents, rest = extents[:index], extent.offset
                 break
-        return wire.Found(attr, description, end if rest is None else rest, extents, holders, deferred, parts)
+        end = end if rest is None else rest
+        return wire.Found(attr, description, end, extents, holders, deferred, parts, version_id)
+
+    def _find_marker(self, txn: ReadTxn, error: NotFound) -> wire.Found | None:
+        version_id = self.call.name.version_id
+        if (key := versioned_key(txn, self.place.target)) is None or (version_id and type(error) is not IsDeleteMarker):
+            return None
+        marker = object_index.find(txn, key, version_id) if version_id else object_index.newest(txn, key)
+        if marker is None:
+            return None
+        attr = Attr(marker.ino, FileType.FILE, 0, mtime_ns=marker.time_ns)
+        return wire.Found(attr, wire.Description(EMPTY_ETAG), version_id=marker.id, is_marker=True)
 
 
 class ListParts(Query[wire.Parts], frozen=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby, islice
+from itertools import groupby, islice, takewhile
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -17,7 +17,7 @@ from dfslib.namenode.history.snapshots.locks import LockedFiles
 from dfslib.namenode.history.snapshots.past import Past
 from dfslib.namenode.history.snapshots.rows import Row, Versions
 from dfslib.namenode.history.snapshots.version_search import RouteSearch
-from dfslib.tree import keys, records
+from dfslib.tree import keys, object_index, records
 from dfslib.tree import versions as kept
 from dfslib.tree.lookup import is_within
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
@@ -26,6 +26,7 @@ _STEP: Final = 32
 """Entries per step. Each takes about ten lookups and writes for every snapshot in which it has changed."""
 _NAMES_MAX: Final = 100
 """Names hidden per transaction. One file can have 65,000."""
+_MARKERS_MAX: Final = 100
 _LIVE: Final = keys.MAX_ID
 """The generation that stands for the live tree."""
 
@@ -181,7 +182,7 @@ def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
         dependents = list(islice(kept.scan_dependents(txn, file.ino), left + 1))
         for dependent in dependents[:left]:
             for version in (*kept.scan_dependents(txn, dependent.id), dependent):
-                kept.drop(txn, version)
+                _drop_version(txn, version.id)
         if len(dependents) > left:
             rest = list(files[index:])
             break
@@ -214,7 +215,17 @@ def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
 def _drop_version(txn: Txn, ino: InodeId) -> bool:
     if (version := kept.find(txn, ino)) is not None:
         kept.drop(txn, version)
+        if version.bucket and not version.attr.is_dir:
+            _drop_markers(txn, version.object_key)
     return version is not None
+
+
+def _drop_markers(txn: Txn, key: object_index.ObjectKey) -> None:
+    """Drop the delete markers of a key that has nothing else left, because they show its name."""
+    left = list(islice(takewhile(attrgetter("is_marker"), object_index.scan_key(txn, key)), _MARKERS_MAX))
+    if left and next(object_index.scan_key(txn, key, left[-1].time_ns), None) is None:
+        for marker in left:
+            object_index.destroy(txn, key, marker)
 
 
 def _hide_entry(txn: Txn, key: bytes, ino: InodeId) -> None:

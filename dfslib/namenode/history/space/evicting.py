@@ -81,7 +81,7 @@ class _Eviction:
         txn, key = self._txn, keys.inode(ino)
         version = versions.find(txn, ino)
         file = records.named_attr(txn, ino) if version is not None and version.owns_inode else None
-        if file is None or not file.is_sealed:  # a version that is still open frees nothing
+        if version is None or file is None or version.bucket or not file.is_sealed:  # an open file frees nothing
             version = file = None
         saved = list(rows.scan(txn, key))
         doomed = self._doomed(ino, saved, has_version=version is not None)

@@ -189,7 +189,7 @@ class _Step:
             user = records.named_attr(self._txn, ino)
             if ino >= _FIRST_SHADOW:
                 own = list(self._shadow_spans(ino, self._file(user.parent), used))
-            elif user.is_sealed and versions.is_kept(self._txn, ino):
+            elif user.is_sealed and (version := versions.find(self._txn, ino)) is not None and not version.bucket:
                 own = list(self._version_spans(self._file(ino), used))
             elif any(extent.length == size for extent in used):
                 return None

@@ -22,12 +22,13 @@ from dfslib.errors import (
     NotPermitted,
 )
 from dfslib.model import Attr, FileType, InodeId, NodeId
+from dfslib.namenode.operations.by_path import versioned
 from dfslib.namenode.operations.by_path.contents import EMPTY, Assembled, Joined, Source, read_source
 from dfslib.namenode.operations.by_path.crossing import Mounts, Staged, move_across
 from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.object_access import acl_of_write, apply_acl
-from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_prefixes
+from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
 from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
 from dfslib.namenode.operations.scope import WHOLE, Scope
 from dfslib.security.modes import SEARCH, WRITE, require
@@ -49,7 +50,7 @@ from dfslib.tree.rename import Name, rename
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.tree_locks import delete_lock
 from dfslib.tree.uploads import end_upload
-from dfslib.wire.objects import Acl, Description
+from dfslib.wire.objects import Acl, Description, Original
 
 _NO_CHANGE = AttrChange()
 
@@ -103,8 +104,8 @@ class Put(Store, frozen=True, kw_only=True):
     """Create or replace a file. With `parents`, missing directories are created first.
 
     `umask` applies to the mode in `change` (`acls.limited_mode`), and so does `is_copied` (`teams.of_upload`).
-    `description` makes it an S3 object, which may have an `acl`. Raises TooLong unless the source is `assembled`, and
-    NotDeferred.
+    `description` makes it an S3 object, which may have an `acl`, and be imported as `original`. Raises TooLong unless
+    the source is `assembled`, and NotDeferred.
     """
 
     action = "put"
@@ -119,6 +120,7 @@ class Put(Store, frozen=True, kw_only=True):
     acl: Acl | None = None
     locks: Locks | None = None
     assembled: Assembled | None = None
+    original: Original | None = None
 
     def check(self, txn: ReadTxn) -> Writable:
         names = absolute(txn, self.place.target)
@@ -142,6 +144,9 @@ class Put(Store, frozen=True, kw_only=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         new = read_source(txn, self.content, self.place, self.assembled)
+        if self.original is not None and (done := versioned.begin_import(txn, self.place.target, self.original)):
+            new.discard(txn)
+            return done
         location = find_target(txn, self.place, now_ns) if self.parents else self.place.entry(txn)
         if self.locks is not None:
             self.locks.require_writable(txn, location)
@@ -182,7 +187,7 @@ class Delete(PathOperation, frozen=True):
     """Remove an entry. Raises NotFound, IsADirectory, NotADirectory, NotEmpty, and InvalidArgument for the root.
 
     In a bucket, the directories that existed only for it go too (prefixes.py), if they are below the directories
-    of the client's `scope`.
+    of the client's `scope`. In a versioned one, even a missing key gets a marker, which may be imported as `original`.
     """
 
     action = "delete"
@@ -190,19 +195,36 @@ class Delete(PathOperation, frozen=True):
     what: RemovalKind
     locks: Locks | None = None
     scope: Scope = WHOLE
+    original: Original | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        location, target = self.place.entry(txn), self.place.target
+        target = self.place.target
+        if self.original is not None and (done := versioned.begin_import(txn, target, self.original)):
+            return done
+        try:
+            location = self.place.entry(txn)
+        except NotFound:
+            if (key := versioned.versioned_key(txn, target)) is None:
+                raise
+            return versioned.mark_deleted(txn, key)
         if target.bucket is not None:
-            names, kept = target.path.names, 0
-            if self.scope.is_limited:
-                path = absolute(txn, target)
-                kept = len(self.scope.top_of(path) or path) - (len(path) - len(names))
-            delete_object(txn, location, names, kept, now_ns)
+            versioned.delete_current(txn, location, target, self.scope, now_ns)
         else:
             end_locks(txn, location, self.locks)
             remove_name(txn, location, self.what, now_ns)
         return Done(None)
+
+
+class DeleteVersion(PathOperation, frozen=True):
+    """Delete a version or marker of the key at `place` for good (`versioned.delete_version`)."""
+
+    action = "delete-version"
+
+    version_id: str
+    scope: Scope = WHOLE
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        return versioned.delete_version(txn, self.place.target, self.version_id, self.scope, now_ns)
 
 
 class Overwrite(enum.Enum):

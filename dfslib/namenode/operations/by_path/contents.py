@@ -19,12 +19,12 @@ from dfslib.errors import InvalidArgument, SourceChanged
 from dfslib.model import Attr, BlockRef, Extent, InodeId
 from dfslib.namenode.operations.by_path.multipart import SLOT_BYTES, find_upload, slot_of
 from dfslib.security.modes import READ, require
-from dfslib.tree import content, extents, records
+from dfslib.tree import content, extents, records, versions
 from dfslib.tree.operations.contents import Deferred
-from dfslib.tree.operations.operation import Done, Operation, user_of
+from dfslib.tree.operations.operation import Done, Operation, unrestricted, user_of
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-from dfslib.tree.uploads import Upload, begin_upload, get_upload
+from dfslib.tree.uploads import Upload, begin_upload, end_upload, get_upload
 from dfslib.wire.objects import PartList
 
 EXTENTS_MAX: Final = 500
@@ -49,6 +49,13 @@ class Content(msgspec.Struct, frozen=True):
         for block in self.blocks:
             extents.add_block(txn, block)
         return None if self.deferred is None else self.deferred.blocks
+
+    def discard(self, txn: Txn) -> None:
+        """Leave the content to the garbage collector, because it is not needed after all."""
+        for block in self.blocks:
+            extents.add_block(txn, block)
+        for upload in filter(None, (self.upload and self.upload.ino, self.ends)):
+            end_upload(txn, upload)
 
     def as_extents(self, txn: ReadTxn) -> Content:
         """Return the same content without `upload`, for a write into an existing file."""
@@ -126,7 +133,7 @@ def read_source(txn: ReadTxn, source: Source, target: ByPath, assembled: Assembl
             require(user_of(txn), file, READ)
             if (file.ino, file.version) != (ino, version) or not span.start <= span.stop <= file.size:
                 raise SourceChanged("the source of the copy has just been replaced")
-            return share(txn, file, [span], assembled)
+            return share(unrestricted(txn) if file.is_sealed else txn, file, [span], assembled)
     file = find_upload(txn, target, source.upload)
     if file.version != source.version:
         raise SourceChanged("a part has just been replaced")
@@ -180,7 +187,8 @@ class Assemble(Operation, frozen=True):
         if not self.upload.ino:
             return Done(begin_upload(txn, self.upload.digest, self.source.replication, now_ns))
         file = get_upload(txn, self.upload)
-        if (source := records.find_attr(txn, self.source.ino)) is None or source.is_sealed:
+        source = records.find_attr(txn, self.source.ino)
+        if source is None or (source.is_sealed and not versions.is_permanent(txn, source.ino)):
             raise SourceChanged("the source of the copy has just been removed")
         pieces, reached = read_spans(txn, self.source.ino, self.spans, file.size, EXTENTS_MAX)
         content.write_content(txn, file.ino, 0, pieces, now_ns)

@@ -25,7 +25,7 @@ from dfslib.namenode.operations.by_path.references import DirectoryRecords
 from dfslib.namenode.operations.by_path.replacing import copy_xattrs
 from dfslib.namenode.operations.projects import require_not_leased
 from dfslib.security.modes import SEARCH, WRITE, require
-from dfslib.tree import content, keys, records, teams
+from dfslib.tree import content, keys, object_index, records, teams
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.descriptions import move_description
 from dfslib.tree.keeping import DISCARD, Removal
@@ -244,6 +244,10 @@ def move_across(
     if written:
         raise MayBeWritten(written)
     if not is_complete:  # only now, so that nothing is copied for a move that is refused anyway
+        if moved.is_dir and any(object_index.enclosing(whole, one.parent) for one in (source, target)):
+            raise CrossesProjects(
+                "cannot move a directory of this size in a versioned bucket: nothing was moved; copy and then delete it"
+            )
         raise TooLarge(moved.ino, target.parent, entering)
     if staged is None and moved.is_dir:
         txn.end_step()  # watchers get one event for the whole tree
