@@ -33,6 +33,10 @@ services:
       DFS_JOIN: ${DFS_JOIN:-}
       DFS_ALLOWED_HOSTS: ${DFS_ALLOWED_HOSTS:-}
       DFS_AGENT_SCOPE: ${DFS_AGENT_SCOPE:-}
+      DFS_ENCRYPTED_DISKS: ${DFS_ENCRYPTED_DISKS:-}
+      DFS_S3_ACCESS_KEY: ${DFS_S3_ACCESS_KEY:-}
+      DFS_S3_SECRET_KEY: ${DFS_S3_SECRET_KEY:-}
+      DFS_S3_BUCKETS: ${DFS_S3_BUCKETS:-}
       DFS_REPLICATION: ${DFS_REPLICATION:-all}
       DFS_MIN_REPLICAS: ${DFS_MIN_REPLICAS:-}
       DFS_BALANCE_RATE: ${DFS_BALANCE_RATE:-64MiB}
@@ -107,7 +111,7 @@ services:
       resources:
         limits: {memory: "${DATA_MEMORY:-1G}"}
 
-  # The S3 gateways. One runs on each host, and all share the routing mesh's address. They accept only signed requests.
+  # The S3 gateways. One runs on each host, and all share the routing mesh's address.
   s3:
     <<: *confined
     image: ${DFS_IMAGE:-dfs:latest}
@@ -118,6 +122,9 @@ services:
       DFS_NAMENODE_URL: http://name:8190/
       DFS_GATEWAY_STATE: /data/gateway
       DFS_GATEWAY_INTERNAL: "true"
+      # The routing mesh and Docker's proxy hide the addresses of clients.
+      DFS_S3_CLIENT_ADDRESS: ${DFS_S3_CLIENT_ADDRESS:-unknown}
+      DFS_ENCRYPTED_DISKS: ${DFS_ENCRYPTED_DISKS:-}
       DFS_S3_DOMAINS: ${DFS_S3_DOMAINS:-localhost}
       DFS_LOG_LEVEL: ${DFS_LOG_LEVEL:-INFO}
       DFS_LOG_FORMAT: ${DFS_LOG_FORMAT:-text}

@@ -344,7 +344,7 @@ def _client_secret(value: str) -> str:
     except OSError as error:
         raise ValueError(f"cannot be read: {error.strerror}") from None
     if not (secret and secret.isascii() and secret.isprintable()):
-        raise ValueError("must hold the client secret, on one line")
+        raise ValueError("must hold the secret, on one line")
     return secret
 
 
@@ -630,6 +630,25 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "DFS_S3_DOMAINS", _hosts, "localhost", ("gateway",),
         "domains whose subdomains name S3 buckets, such as `s3.example.org`; comma-separated",
     ),
+    Setting(
+        "DFS_S3_CLIENT_ADDRESS", _one_of({one: one for one in ("peer", "forwarded", "unknown")}), "peer", ("gateway",),
+        "a client's address for bucket policies; `peer`: that of the connection; `forwarded`: the last in "
+        "`X-Forwarded-For`, if only your proxy reaches the gateway; `unknown`: behind Swarm's routing mesh or NAT",
+    ),
+    Setting(
+        "DFS_ENCRYPTED_DISKS", _flag, "false", ("namenode", "gateway"),
+        "`true`: you declare that the disks of all servers are encrypted, so S3 accepts and reports `AES256`",
+    ),
+    Setting(
+        "DFS_S3_ACCESS_KEY", _text, None, ("namenode",),
+        "a first S3 key for all of `/buckets`, which is created once; it needs a secret key",
+    ),
+    Setting("DFS_S3_SECRET_KEY", _text, None, ("namenode",), "the secret of the first S3 key", secret=True),
+    Setting(
+        "DFS_S3_SECRET_KEY_FILE", _client_secret, None, ("namenode",),
+        "file that holds that secret, if `DFS_S3_SECRET_KEY` is unset",
+    ),
+    Setting("DFS_S3_BUCKETS", _text, None, ("namenode",), "buckets that are each created once; comma-separated"),
     Setting("DFS_AGENT_DRIVER", _driver, "dfs", ("agent",), "name of the volume driver"),
     Setting("DFS_AGENT_OPTIONS", _text, None, ("agent",), "mount options for all volumes, such as `cache=1G`"),
     Setting(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import errno
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -15,10 +16,12 @@ from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.servers import CLASSES, LOOPBACK, S3_PORT_OFFSET, serve_gateway
 from dfslib.cli.tables import align
-from dfslib.security.s3_keys import access_key_of
+from dfslib.cli.user_login import read_secret
 from dfslib.server_urls import DEFAULT_PORT
 
 _PORT: Final = DEFAULT_PORT + S3_PORT_OFFSET
+_ACCESS_KEY_LENGTH: Final = 20
+"""That of AWS and MinIO. Their secrets are longer."""
 
 
 def _serve(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -29,10 +32,11 @@ def _create_key(args: argparse.Namespace, invocation: Invocation) -> None:
     if args.uid is None and (args.gid is not None or args.groups is not None):
         raise UsageError("--gid and --groups require --uid")
     dfs = invocation.namenode
+    secret = None if args.target is None else read_secret(f"Secret key of {on_one_line(args.target)}: ")
     existed = not tokens.is_missing(args.path, invocation)
     made = dfs.create_s3_key(
         args.path or "/", args.rights or "rw", ttl_s=args.ttl, name=args.name or "", uid=args.uid, gid=args.gid,
-        groups=args.groups or (), user=args.user,
+        groups=args.groups or (), user=args.user, access_key=args.target, secret_key=secret,
     )  # fmt: skip
     may_be_new = not existed and (made.user is None or (own := dfs.whoami().token) is None or own.rights == "admin")
     linked = [bucket.path for bucket in dfs.buckets() if bucket.linked] if may_be_new else []
@@ -43,6 +47,9 @@ def _create_key(args: argparse.Namespace, invocation: Invocation) -> None:
         )
     if args.json:
         invocation.json(made.as_json())
+        return
+    if secret is not None:
+        invocation.line(f"imported: {made.access_key} ({made.rights}, {on_one_line(made.path)})")
         return
     if not invocation.quiet:
         scope = f"{made.rights}, {on_one_line(made.path)}"
@@ -57,9 +64,14 @@ def _list_keys(args: argparse.Namespace, invocation: Invocation) -> None:
 
 
 def _remove_key(args: argparse.Namespace, invocation: Invocation) -> None:
-    access_key = args.target if args.target.startswith("DFS") else access_key_of(args.target)  # never a bearer token
-    if len(access_key) > len(access_key_of("0" * 8)):  # it may be a secret, which must not get into a URL
-        raise UsageError("give the access key, such as DFS3F2A77C1; `dfs s3 key ls` lists them")
+    # The operand may be a secret by mistake, which must not get into a URL.
+    keys = (token for token in invocation.namenode.tokens() if token.access_key)
+    if (
+        access_key := next((key.access_key for key in keys if args.target.strip() in (key.access_key, key.id)), None)
+    ) is None:
+        if len(args.target) > _ACCESS_KEY_LENGTH:
+            raise UsageError("give the access key, such as DFS3F2A77C1; `dfs s3 key ls` lists them")
+        raise FileNotFoundError(errno.ENOENT, "there is no such access key; `dfs s3 key ls` lists them")
     left = invocation.namenode.revoke_token(access_key)
     if args.json:
         invocation.json([token.as_json() for token in left if token.access_key])
@@ -115,6 +127,7 @@ _ADMIN: Final = ("data_dir", "secret_file", "json")
 _ACTIONS: Final = {
     "serve": _Action(_serve, (), ("host", "port", "namenode", "data_dir", "secret_file")),
     "key create": _Action(_create_key, (), ("path", *tokens.CREATE_OPTIONS, *_ADMIN)),
+    "key import": _Action(_create_key, ("ACCESS_KEY",), ("path", *tokens.CREATE_OPTIONS, *_ADMIN)),
     "key ls": _Action(_list_keys, (), _ADMIN),
     "key rm": _Action(_remove_key, ("ACCESS_KEY",), _ADMIN),
     "bucket ls": _Action(_list_buckets, (), _ADMIN),
@@ -134,7 +147,7 @@ def _configure(parser: argparse.ArgumentParser) -> None:
         nargs="?",
         choices=actions,
         metavar="ACTION",
-        help="key: create, ls, rm; bucket: ls, link, unlink, public",
+        help="key: create, import, ls, rm; bucket: ls, link, unlink, public",
     )
     parser.add_argument("target", metavar="NAME", nargs="?", type=nonempty, help="a bucket's name, or an access key")
     parser.add_argument("directory", metavar="DIR", nargs="?", type=remote_path, help="link: an existing directory")
@@ -179,6 +192,7 @@ COMMAND = Command(
   dfs s3 serve --host 0.0.0.0 --namenode 10.0.0.1:8180
   dfs s3 key create                             read and write the whole tree
   dfs s3 key create --path /buckets/photos --ro --ttl 30d --name tablet
+  dfs s3 key import ACCESS_KEY < secret.txt     keep a key from another server; takes the options of create
   dfs s3 key ls
   dfs s3 key rm DFS3F2A77C1
   dfs s3 bucket link photos /home/ann/photos    serve an existing directory as a bucket

@@ -383,14 +383,22 @@ class Administration:
     def create_s3_key(
         self, path: RemotePath = "/", rights: str = "rw", *, ttl_s: int | None = None, name: str = "",
         uid: int | None = None, gid: int | None = None, groups: Sequence[int] = (), user: str | None = None,
+        access_key: str | None = None, secret_key: str | None = None,
     ) -> NewS3Key:  # fmt: skip
         """Create an S3 key, with the arguments of `create_token`. It does not make other clients need a token.
 
-        `rights` is `ro` or `rw`. If NAME is a linked bucket, the path `/buckets/NAME` means its directory.
+        `rights` is `ro` or `rw`. If NAME is a linked bucket, the path `/buckets/NAME` means its directory. With
+        `access_key` and `secret_key`, that key is imported; FileExistsError is raised if the cluster has it.
         """
+        if (access_key is None) != (secret_key is None):
+            raise ValueError("pass both access_key and secret_key, or neither")
         request = _token_request(
             routes.S3_KEYS, path, groups, rights=rights, ttl=ttl_s, name=name or None, uid=uid, gid=gid, user=user
         )
+        if access_key is not None and secret_key is not None:
+            request = replace(
+                _post(routes.S3_KEYS, access_key=access_key, secret_key=secret_key), target=request.target
+            )
         return self.transport.call(request, NewS3Key)
 
     def revoke_token(self, token_id: str | None = None, *, path: RemotePath | None = None) -> list[TokenInfo]:

@@ -24,6 +24,7 @@ from dfslib.config import ConfigError, load_for
 from dfslib.errors import DfsError
 from dfslib.namenode.access.admission import admission, sender_of
 from dfslib.namenode.access.credentials import Credentials
+from dfslib.namenode.access.first_s3 import check_s3_settings
 from dfslib.namenode.access.logins.identities import check_oidc_settings
 from dfslib.namenode.access.policy import Policy
 from dfslib.namenode.api.http.app import make_app
@@ -90,6 +91,7 @@ class NameNode:
         settings = load_for("namenode", env)
         credentials = Credentials(settings, env.get("DFS_SECRET_FILE", ""))
         check_oidc_settings(settings)
+        check_s3_settings(settings)
         if settings["DFS_JOIN_PORT"] == settings["DFS_PORT"]:
             raise ConfigError("DFS_JOIN_PORT must differ from DFS_PORT: anyone who reaches it can add a datanode")
         if settings["DFS_JOIN_HOST"] and not settings["DFS_JOIN_PORT"]:

@@ -65,6 +65,7 @@ have entries.
 | `Um` name           | gid             | one for each group |
 | `Ud` gid            | name            | the gid is or was that of this group, or with an empty name a primary gid |
 | `Uc`                | Counters        | the last user id, and the last uid or gid that was chosen automatically |
+| `Ub`                | ino: user ids   | the buckets with a policy, and the users it closes each to (buckets.py) |
 | `L` id              | ShareRecord     | a share link; its token and its inode may be gone (shares.py) |
 | `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |
@@ -75,6 +76,7 @@ have entries.
 | `Ok` ino node piece 1 | (empty)       | present exactly if a key continues after this piece, in another node |
 | `On` ino hash       | time            | one for each `Ok` entry whose id does not hold its time, by key and id |
 | `Oh` ino project    | int             | the bytes of the bucket's permanent versions with that project id; never 0 |
+| `Bf` kind name      | digest          | this key or bucket of the settings has been created (access/first_s3.py) |
 | `Vr` hash name      | Volume          | a volume, maybe removed; `hash` is of its definitions directory (volumes.py) |
 | `Vu` hash name 0 generation | Use     | a mount of that volume, which is not removed; at most one of them claims it |
 | `Sr` slot           | Snapshot        | a snapshot (snapshots/table.py); its slot follows from its generation |
@@ -217,6 +219,8 @@ VERSIONED: Final = b"Ov"
 OBJECT_VERSIONS: Final = b"Ok"
 OBJECT_IDS: Final = b"On"
 OBJECT_CHARGES: Final = b"Oh"
+BUCKET_POLICIES: Final = b"Ub"
+FIRST_S3: Final = b"Bf"
 VOLUMES: Final = b"Vr"
 VOLUME_USES: Final = b"Vu"
 SERVICES: Final = b"sv"

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from dfslib.model import Rights, User, UserRole
+from dfslib.security.s3_keys import access_key_of, token_id_of
 from dfslib.tree import keys
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.users import find_user
@@ -43,9 +44,15 @@ class TokenRecord(msgspec.Struct, frozen=True, array_like=True):
     agent: str = ""
     account: int = 0
     is_login: bool = False
+    imported_key: str = ""
+    """The access key of an S3 key that was imported."""
 
     def __repr__(self) -> str:
         return f"<token {self.id}>"  # keeps the secret out of logs and tracebacks
+
+    @property
+    def access_key(self) -> str | None:
+        return (self.imported_key or access_key_of(self.id)) if self.s3_secret else None
 
     @property
     def is_password(self) -> bool:
@@ -76,6 +83,11 @@ def had_admin(txn: ReadTxn) -> bool:
 def find_token(txn: ReadTxn, token_id: str) -> TokenRecord | None:
     data = txn.get(keys.token(token_id))
     return None if data is None else _decode(data)
+
+
+def find_s3_key(txn: ReadTxn, access_key: str) -> TokenRecord | None:
+    token = None if (token_id := token_id_of(access_key)) is None else find_token(txn, token_id)
+    return token if token is not None and token.access_key == access_key else None
 
 
 def scan_tokens(txn: ReadTxn) -> Iterator[TokenRecord]:

@@ -58,6 +58,8 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
     user: str = ""
     address: str = ""
     action: Action | None = None
+    secret_tag: bytes = b""
+    """That of the cached `SigningKey` that was used, if any. The call fails if the key has another secret now."""
 
     def __repr__(self) -> str:
         return f"<caller {self.key}>"  # keeps the token out of logs and tracebacks
@@ -227,7 +229,7 @@ Source = Inline | Uploaded | Staged | Copied | Joined
 
 
 class GetSigningKey(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Derive the caller's SigV4 key for a day (YYYYMMDD) and region. Returns `Value`."""
+    """Derive the caller's SigV4 key for a day (YYYYMMDD) and region. Returns `SigningKey`."""
 
     day: Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{8}\Z")]
     region: Annotated[str, msgspec.Meta(max_length=64)]
@@ -473,6 +475,13 @@ class Verdict(msgspec.Struct, frozen=True, array_like=True, tag=39):
     is_valid: bool
 
 
+class SigningKey(msgspec.Struct, frozen=True, array_like=True, tag=49):
+    """A key for one day and region. `secret_tag` identifies the secret that it was derived from."""
+
+    key: bytes
+    secret_tag: bytes
+
+
 class FoundBucket(msgspec.Struct, frozen=True, array_like=True, tag=31):
     name: str
     created_ns: int
@@ -590,5 +599,5 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=38, gc=False):
 
 ObjectResult = (
     Verdict | FoundBucket | Buckets | Found | FoundMany | Listing | Prepared | Parts | Uploads | Written
-    | Configured | VersionListing
+    | Configured | VersionListing | SigningKey
 )  # fmt: skip

@@ -40,6 +40,13 @@ class NewS3KeyBody(TokenBody, frozen=True):
     secret_key: str
 
 
+class S3KeyRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Client to namenode: import this S3 key, which another server has issued."""
+
+    access_key: str
+    secret_key: str
+
+
 class LoginRequest(msgspec.Struct, frozen=True):
     """Client to namenode: exchange the setup code for the first admin token, which gets this name."""
 

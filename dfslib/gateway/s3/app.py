@@ -8,6 +8,7 @@ from itertools import count
 from typing import Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from dfslib.errors import DfsError
 from dfslib.gateway.node import Cluster
@@ -23,7 +24,7 @@ from dfslib.runtime.ports import Ports
 from dfslib.transfer.body import require_whole_body, send_continue
 from dfslib.transfer.http_errors import close_if_body_is_unread
 from dfslib.wire import routes
-from dfslib.wire.objects import NULL_VERSION, Caller
+from dfslib.wire.objects import NULL_VERSION
 from dfslib.wire.s3_actions import Action
 
 log = logging.getLogger("dfs.s3")
@@ -135,7 +136,7 @@ class S3App:
             raise S3Error("MethodNotAllowed", f"{method} is not allowed on this resource")
         operation, action = route
         address = (request.http.remote or "") if is_change else ""
-        request.caller = Caller(request.caller.key, address=address, action=action)
+        request.caller = replace(request.caller, address=address, action=action)
         return await operation(cluster, request)
 
     def _health(self, request: Request) -> web.Response:

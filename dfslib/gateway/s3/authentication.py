@@ -19,8 +19,7 @@ from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import Request, to_bytes
 from dfslib.gateway.s3.signatures import ALGORITHM, EMPTY_SHA256, ChunkSigner, is_same, mismatch
 from dfslib.security.s3_keys import token_id_of
-from dfslib.wire.answers import Value
-from dfslib.wire.objects import Caller, GetSigningKey, Verdict, VerifyV2
+from dfslib.wire.objects import Caller, GetSigningKey, SigningKey, Verdict, VerifyV2
 
 UNSIGNED: Final = "UNSIGNED-PAYLOAD"
 PAYLOAD_HEADER: Final = "x-amz-content-sha256"
@@ -112,11 +111,10 @@ class Authenticator:
         payload = request.headers.get(PAYLOAD_HEADER, UNSIGNED) if is_signed else UNSIGNED
         return _Signature(credential, signed, value, moment, payload, _BAD_QUERY)
 
-    async def _verify(self, request: Request, signature: _Signature) -> None:
+    async def _verify(self, request: Request, signature: _Signature, *, is_retry: bool = False) -> None:
         http, signed = request.http, signature.signed_headers.split(";")
-        caller, key = self._keys.get(signature.credential) or await self._signing_key(
-            signature.credential, signature.malformed
-        )
+        cached = self._keys.get(signature.credential)
+        caller, key = cached or await self._signing_key(signature.credential, signature.malformed)
         scope = signature.credential.partition("/")[2]
         if scope[:8] != signature.moment[:8]:
             raise S3Error(signature.malformed, "the credential is for another day than the request")
@@ -136,6 +134,9 @@ class Authenticator:
 
         if not matches(request.headers):
             self._keys.pop(signature.credential, None)
+            if cached and not is_retry:  # the key may have been imported again with another secret
+                await self._verify(request, signature, is_retry=True)
+                return
             raise _diagnosis(request, matches)
         request.caller = caller
         if signature.payload.startswith("STREAMING-AWS4"):
@@ -145,7 +146,8 @@ class Authenticator:
         if (found := _CREDENTIAL.fullmatch(credential)) is None:
             raise S3Error(malformed, "the credential must be ACCESS_KEY/YYYYMMDD/REGION/s3/aws4_request")
         caller = _caller(found[1])
-        key = (await self._namenode.call(caller, GetSigningKey(found[3], found[4]), Value)).value
+        derived = await self._namenode.call(caller, GetSigningKey(found[3], found[4]), SigningKey)
+        caller, key = Caller(caller.key, secret_tag=derived.secret_tag), derived.key
         self._keys[credential] = caller, key
         if len(self._keys) > _KEYS_MAX:
             del self._keys[next(iter(self._keys))]

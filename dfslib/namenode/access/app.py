@@ -30,7 +30,7 @@ from dfslib.namenode.history.snapshots.engine import change_tree
 from dfslib.namenode.operations.principal import Principal
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
-from dfslib.security.s3_keys import S3_KEY_BYTES, access_key_of, new_s3_key
+from dfslib.security.s3_keys import S3_KEY_BYTES, imported_key, new_s3_key
 from dfslib.security.tokens import is_token
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
@@ -46,7 +46,7 @@ from dfslib.wire.attributes import exact_text
 from dfslib.wire.buckets import is_bucket_name
 from dfslib.wire.messages import decode
 from dfslib.wire.params import Params
-from dfslib.wire.tokens import LoginBody, LoginRequest, NewS3KeyBody, NewTokenBody, TokenBody, TokensBody
+from dfslib.wire.tokens import LoginBody, LoginRequest, NewS3KeyBody, NewTokenBody, S3KeyRequest, TokenBody, TokensBody
 
 log = logging.getLogger("dfs.access")
 
@@ -105,24 +105,23 @@ class TokenRoutes:
         return await self._issue(wanted)
 
     async def create_s3_key(self, request: web.Request) -> web.Response:
-        wanted = self._requested(
-            Params(request.rel_url.raw_query_string, allowed("POST", routes.S3_KEYS)), principal_of(request)
-        )
+        """Create a key or, if the body has an access key and its secret, import that one."""
+        who = principal_of(request)
+        wanted = self._requested(Params(request.rel_url.raw_query_string, allowed("POST", routes.S3_KEYS)), who)
         if wanted.rights is Rights.ADMIN:
             raise InvalidArgument("an S3 key cannot have admin rights: parameter 'rights' must be ro or rw")
+        if sent := (await whole_body(request, _LOGIN_BODY_MAX)).strip():
+            if who.is_member:  # it could take a name that a policy still allows
+                raise AccessDenied("only an admin can import an S3 key")
+            existing = decode(sent, S3KeyRequest)
+            token_id, access_key, secret = imported_key(existing.access_key, existing.secret_key)
+            wanted = replace(wanted, id=token_id, imported_key=access_key, s3_secret=secret)
 
         def insert(txn: Txn) -> TokenRecord:
             path = _through_bucket_link(txn, wanted.path)
-            if (who := principal_of(request)).is_member and not who.scope.overlaps(path):
+            if who.is_member and not who.scope.overlaps(path):
                 path = wanted.path  # the error must not show where somebody else's bucket is
-            _prepare(txn, replace(wanted, path=path), self._clock.wall_ns())
-            while True:
-                token_id, secret = new_s3_key(self._chance.randbytes(S3_KEY_BYTES))
-                if find_token(txn, token_id) is None:
-                    break
-            record = replace(wanted, id=token_id, path=path, s3_secret=secret)
-            put_token(txn, record)
-            return record
+            return insert_s3_key(txn, replace(wanted, path=path), self._chance, self._clock.wall_ns())
 
         record = await self._engine.transact(partial(change_tree, insert))  # it may create directories
         log.info(event("S3 key created", token=record.id, rights=record.rights, path=_text(record.path)))
@@ -233,6 +232,23 @@ def insert_token(txn: Txn, wanted: TokenRecord, chance: Random, now_ns: int) -> 
     return text, record
 
 
+def insert_s3_key(txn: Txn, wanted: TokenRecord, chance: Random, now_ns: int) -> TokenRecord:
+    """Store an S3 key, and create its directory. It gets a new id and secret unless it has them. Raises Exists."""
+    _prepare(txn, wanted, now_ns)
+    record = wanted
+    if wanted.id and (other := find_token(txn, wanted.id)) is not None:
+        raise Exists(
+            f"the access key {wanted.access_key} exists: remove it first with `dfs s3 key rm`"
+            if other.access_key == wanted.access_key
+            else f"the access key would get the id of the token {other.id}: revoke that token, or use another key"
+        )
+    while not record.id or find_token(txn, record.id) is not None:
+        token_id, secret = new_s3_key(chance.randbytes(S3_KEY_BYTES))
+        record = replace(wanted, id=token_id, s3_secret=secret)
+    put_token(txn, record)
+    return record
+
+
 def _managed_by(txn: ReadTxn, who: Principal) -> list[TokenRecord]:
     """Return the tokens that a client of these routes may list and revoke."""
     found = scan_tokens_of(txn, who.account) if who.is_member else scan_tokens(txn)
@@ -242,7 +258,7 @@ def _managed_by(txn: ReadTxn, who: Principal) -> list[TokenRecord]:
 def _named(txn: ReadTxn, tokens: Sequence[TokenRecord], text: str) -> list[str]:
     """Return the ids of the token with this id or access key, or else of all with this name or of this user."""
     for token in tokens:
-        if text == token.id or (token.s3_secret and text == access_key_of(token.id)):
+        if text in (token.id, token.access_key):
             return [token.id]
     name, user = normal_name(text), find_user_by_name(txn, text)
     return [
@@ -389,7 +405,7 @@ def _body(token: TokenRecord, user_name: str) -> TokenBody:
         uid=None if token.user is None else token.user.uid,
         gid=None if token.user is None else token.user.gid,
         groups=() if token.user is None else token.user.groups,
-        access_key=access_key_of(token.id) if token.s3_secret else None,
+        access_key=token.access_key,
         user=user_name or None,
         login=token.is_login,
     )

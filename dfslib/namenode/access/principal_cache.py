@@ -17,8 +17,8 @@ _ENTRIES_MAX: Final = 10_000
 """As many as there can be tokens. Only valid credentials are stored."""
 _KINDS: Final = (keys.TOKENS, keys.USERS[:1])
 
-Credential = str | tuple[str]
-"""A bearer token, which may be empty, or in a tuple the id of an S3 key, which is no secret."""
+Credential = str | tuple[str, bytes]
+"""A bearer token, which may be empty, or the id of an S3 key with the tag of its secret."""
 
 
 class PrincipalCache:

@@ -8,6 +8,7 @@ from aiohttp import web
 
 from dfslib.namenode.access.admission import Authenticator
 from dfslib.namenode.access.app import TokenRoutes
+from dfslib.namenode.access.first_s3 import FirstS3
 from dfslib.namenode.access.logins.app import LoginRoutes
 from dfslib.namenode.access.setup import SetupCode
 from dfslib.namenode.api.events.app import EventRoutes
@@ -86,6 +87,8 @@ class ControlPlane:
             *TokenRoutes(engine, clients, recovery.cluster, self.setup, clock, context.ports.chance).routes(),
             *LoginRoutes(engine, clients, peers.passwords, recovery.cluster, settings, context.ports).routes(),
         ]
+        if (first := FirstS3(engine, settings, context.ports)).is_wanted:
+            context.jobs.add("first S3 key", first.run_once, every_s=0.2)
         context.jobs.add("deaths", Deaths(engine, registry, clock.monotonic_s).run_once, every_s=1)
         context.jobs.add("finding", finder.run_once, every_s=1)
         context.jobs.add("activity", activity.run_once, every_s=ACTIVITY_EVERY_S)

@@ -20,12 +20,11 @@ from dfslib.namenode.access.principals import of_token
 from dfslib.namenode.operations.by_path.object_access import ANYONE
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.runtime.clocks import Clock
-from dfslib.security.s3_keys import signature_v2, signing_key
+from dfslib.security.s3_keys import secret_tag, signature_v2, signing_key
 from dfslib.tree import buckets
 from dfslib.tree.tokens import TokenRecord, find_token
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import objects as wire
-from dfslib.wire.answers import Value
 from dfslib.wire.bucket_config import BucketConfig
 from dfslib.wire.webdav import DavCall
 
@@ -78,15 +77,15 @@ class Callers:
                     raise NoToken(WRONG)
                 return who
         if caller.key:
-            cache = self._clients.cache
-            return cache.find((caller.key,)) or cache.load((caller.key,), partial(self._with_expiry, caller))
+            cache, credential = self._clients.cache, (caller.key, caller.secret_tag)
+            return cache.find(credential) or cache.load(credential, partial(self._with_expiry, caller))
         if isinstance(call, _PUBLIC_CALLS) and (settings := self._settings(call.name.bucket)).is_public:
             if settings.config.versioning and (call.name.version_id or isinstance(call, wire.ListVersions)):
                 raise AccessDenied("only the current versions in a public bucket are public")
             return _PUBLIC
         raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
 
-    def check(self, caller: wire.Caller, call: wire.Check) -> Value | wire.Verdict | wire.Configured:
+    def check(self, caller: wire.Caller, call: wire.Check) -> wire.SigningKey | wire.Verdict | wire.Configured:
         """Answer a call that a gateway makes before it knows its client. Raises UnknownKey, AccessDenied."""
         if isinstance(call, wire.GetCors):
             return wire.Configured(BucketConfig(cors=self._settings(call.bucket).config.cors))
@@ -98,7 +97,7 @@ class Callers:
         first, last = (f"{datetime.fromtimestamp(now_s + days * 86400, UTC):%Y%m%d}" for days in _DAYS)
         if not first <= call.day <= last:
             raise AccessDenied("the date of the signature is too far from today")
-        return Value(signing_key(secret, call.day, call.region))
+        return wire.SigningKey(signing_key(secret, call.day, call.region), secret_tag(secret))
 
     def _with_expiry(self, caller: wire.Caller) -> tuple[Principal, int | None]:
         key, who = self._engine.read(partial(self._key, caller))
@@ -107,7 +106,7 @@ class Callers:
     def _key(self, caller: wire.Caller, txn: ReadTxn) -> tuple[TokenRecord, Principal]:
         """Return the caller's key and its current rights. Raises UnknownKey."""
         key = find_token(txn, caller.key) if 0 < len(caller.key) <= _KEY_ID_MAX else None
-        if key is None or not key.s3_secret:
+        if key is None or not key.s3_secret or caller.secret_tag not in (b"", secret_tag(key.s3_secret)):
             raise UnknownKey("the access key is not known, or was revoked")
         if key.expires_s is not None and self._wall_ns() >= key.expires_s * 10**9:
             raise UnknownKey("the access key has expired")
