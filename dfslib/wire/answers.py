@@ -180,7 +180,8 @@ class Exporter(msgspec.Struct, frozen=True, array_like=True, tag=10):
 class Numbers(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """Namenode to mount: the inode numbers [first, end), reserved for this mount.
 
-    A path-scoped mount gets a `receipt`, with which it proves that to another namenode or in a new session.
+    With `receipt`, a path-scoped mount proves that to another namenode or in a new session. Every mount gets one,
+    because its token may be replaced by a scoped one before it has flushed.
     """
 
     first: InodeId

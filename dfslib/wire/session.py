@@ -654,7 +654,7 @@ class Follow(msgspec.Struct, frozen=True, array_like=True, tag=36):
     Returns `Followed`. `repeats` identifies earlier attempts of this request in lost sessions, so that it is applied
     only once. For monitoring, `untold` counts the operations still unflushed after these, and `lost` the files with
     errors that no program has been notified of. If only those counts have changed, `steps` is empty.
-    `reserved` holds the mount's latest reservations that have a receipt.
+    `reserved` holds the mount's latest reservations.
     """
 
     steps: Annotated[list[Step], msgspec.Meta(max_length=STEPS_MAX)]

@@ -127,9 +127,7 @@ class WritebackRequests:
             await asyncio.sleep(due_s - now_s)
         first, end = await self._engine.transact(lambda txn: records.reserve_inodes(txn, request.count), session)
         session.reserved.append(range(first, end))
-        return (
-            self._reclaim_tokens.reservation(first, end) if session.who.scope.is_limited else wire.Numbers(first, end)
-        )
+        return self._reclaim_tokens.reservation(first, end)
 
     async def follow(self, session: Session, seq: int, request: wire.Follow) -> wire.Followed:
         """Apply a batch of operations that a mount has performed locally in its leased directories.

@@ -227,8 +227,7 @@ class ExclusiveLeases:
             numbers = await self._session.ask(wire.Reserve(_NUMBERS))
             assert isinstance(numbers, wire.Numbers)
             self._keys.reserve(numbers.first, numbers.end)
-            if numbers.receipt:
-                self._steps.reserved.append(numbers)
+            self._steps.reserved.append(numbers)
         except DfsError as error:
             log.info(event("cannot reserve inode numbers", reason=error))
         finally:
