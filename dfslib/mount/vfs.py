@@ -767,7 +767,6 @@ class VFS:
 
     async def statfs(self, ino: InodeId) -> Space:
         attr = None if ino == ROOT else self.find_attr(ino) or await look(self._session.call, wire.GetAttr(ino))
-        await self._writeback.until_created(ino, self._options.timeout_s)
         answer = await self._session.call(wire.GetSpace() if attr is None else wire.GetSpace(attr.project, ino))
         assert isinstance(answer, wire.SpaceAnswer)
         free_files = _FREE_INODES if answer.free_files is None else answer.free_files

@@ -41,7 +41,7 @@ _FILE_CHANGES: Final = (
 _CHANGES: Final = (*_FILE_CHANGES, wire.Create, wire.Link, wire.Unlink)
 """Requests that wait for all earlier changes to be flushed, as those in `_WIDE` do anyway."""
 _INDEPENDENT: Final = (wire.Release, wire.Abandon, wire.GetSpace)
-"""Requests that depend on no queued operation."""
+"""Requests that wait for no queued change of the inodes that they name."""
 _NameChange = wire.Create | wire.Link | wire.Unlink | wire.Rmdir | wire.Rename
 
 
@@ -98,6 +98,8 @@ class MetadataWriteback:
             operation = replace(operation, inodes=self._directories.forgotten(operation.inodes))
         if isinstance(operation, wire.NoteAccess):
             return await self._note_access(operation, ask, limit_s)
+        if isinstance(operation, wire.GetSpace) and operation.project:
+            await self.until_created(operation.inode, limit_s)
         if isinstance(operation, _INDEPENDENT):
             return await ask(operation)
         if isinstance(operation, wire.Lookup) and self._keys.is_unknown(operation.parent, operation.name):
@@ -345,8 +347,11 @@ class MetadataWriteback:
         if ino is not None:
             self._steps.raise_lost(ino)
 
-    async def until_created(self, ino: InodeId, limit_s: float) -> None:
-        """Wait until the namenode knows the inode, and can check it against the token's scope. Raises Unavailable."""
+    async def until_created(self, ino: InodeId, limit_s: float | None) -> None:
+        """Wait until the namenode knows the inode, and can check it against the token's scope. Raises Unavailable.
+
+        `call` does this by itself. Use it before a request that is sent with `ask` or `begin`.
+        """
         if self._steps and ino in self._steps.made():
             async with self._within(limit_s):
                 await self._steps.until_flushed([ino])
