@@ -213,7 +213,8 @@ class GatewayCalls:
             or (isinstance(call, wire.ListKeys) and call.delimiter != b"/")
             or isinstance(call, wire.ListVersions)
         )
-        await self._paths.recall(self._engine.read(partial(_paths_of, call, who)), is_deep=is_deep, may_wait=may_wait)
+        paths = self._engine.read(partial(_paths_of, call, who))
+        await self._paths.recall(who, paths, is_deep=is_deep, may_wait=may_wait)
 
 
 def _is_versioned(call: wire.Change | webdav.Change, txn: ReadTxn) -> bool:

@@ -24,6 +24,7 @@ from dfslib.errors import Unavailable
 from dfslib.model import InodeId
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.recalls import Change, Held, Leased
+from dfslib.namenode.operations.scope import Scope
 from dfslib.namenode.sessions.lease_table import LEASE_WAIT_S, Holder, LeaseTable, Written
 from dfslib.namenode.sessions.scopes import below, departures, visible_among
 from dfslib.namenode.sessions.session import Session
@@ -226,6 +227,11 @@ class Leases:
     def directories(self) -> Collection[InodeId]:
         """Return a live view of the directories with an exclusive or idle lease."""
         return self.table.owners.keys()
+
+    def directories_near(self, scope: Scope) -> list[InodeId]:
+        owners = self.table.owners
+        near = {holder for holder in set(owners.values()) if any(map(holder.scope.overlaps, scope.directories))}
+        return [one for one, holder in owners.items() if holder in near]
 
     def held_by_others(self, by: object, directories: Iterable[InodeId]) -> list[InodeId]:
         return self.table.owned_by_others(_holder_of(by), directories)

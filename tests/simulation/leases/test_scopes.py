@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 from asyncio import sleep
+from unittest.mock import patch
 
 import pytest
 
 from dfslib.errors import AccessDenied, NotFound, QuotaExceeded, Stale
 from dfslib.model import ROOT, FileType
+from dfslib.namenode.operations.by_path import exclusive_leases
 from dfslib.vfs.filesystem import Lock, LockKind
 from dfslib.wire import session as wire
 from tests.simulation.harness.kernel import caller
@@ -312,3 +314,75 @@ async def test_a_quota_applies_to_a_file_before_its_creation_is_flushed(scene):
     assert host.vfs._writeback.unflushed_files()
     with pytest.raises(QuotaExceeded):
         await host.run(host.vfs.write(caller(), handle, 0, bytes(2_000_000), append=False))
+
+
+@scenario(1)
+async def test_a_quota_applies_to_fallocate_before_the_creation_is_flushed(scene):
+    await scene.call("POST", "/fs/a?op=mkdir")
+    assert (await scene.call("PUT", "/quotas/a?max_bytes=1000000")).status < 300
+    await sleep(2)
+    host = await working_in(scene, "/a", await scene.token("/a"))
+    handle = await host.run(host.create(b"large", b""))
+    assert host.vfs._writeback.unflushed_files()
+    with pytest.raises(QuotaExceeded):
+        await host.run(host.vfs.fallocate(caller(), handle, 0, 0, 2_000_000))
+
+
+@scenario(1)
+async def test_unflushed_file_is_kept_when_the_token_is_replaced_by_a_scoped_one(scene):
+    tokens = [await scene.token("/")]
+    host = await working_in(scene, "/in", lambda: tokens[-1])
+    host.cut_off()
+    await put(host, b"late", b"acknowledged")
+    tokens.append(await scene.token("/in"))
+    await restart(scene)
+    scene.world.network.mend()
+    await sleep(10)
+    assert await scene.read("/in/late") == b"acknowledged"
+
+
+@scenario(1)
+async def test_request_by_path_does_not_wait_for_a_mount_outside_its_scope(scene):
+    await scene.write("/homes/b/file", b"")
+    bearer = f"Bearer {await scene.token('/homes/b')}"
+    host = await working_in(scene, "/homes/a", await scene.token("/homes"))
+    host.cut_off()
+    began_s = scene.world.loop.time()
+    for method, path, status in (
+        ("GET", "/fs/homes/", 200),
+        ("GET", "/fs/homes/a/0", 403),
+        ("DELETE", "/fs/homes?recursive=true", 403),
+    ):
+        assert (await scene.call(method, path, Authorization=bearer)).status == status
+    assert scene.world.loop.time() - began_s < 1
+
+
+@scenario(1)
+async def test_mount_with_many_leases_delays_no_request_outside_its_scope(scene):
+    await scene.write("/b/directory/below/file", b"")
+    bearer = f"Bearer {await scene.token('/b')}"
+    host = await working_in(scene, "/a", await scene.token("/a"))
+    for number in range(5):
+        await host.run(host.vfs.mkdir(caller(), host.root, b"d%d" % number, 0o755))
+    await host.run(host.vfs.syncfs())
+    host.cut_off()
+    began_s = scene.world.loop.time()
+    with patch.object(exclusive_leases, "_EXAMINED_MAX", 4):
+        assert (await scene.call("DELETE", "/fs/?recursive=true", Authorization=bearer)).status in (400, 403)
+        assert (await scene.call("DELETE", "/fs/b/directory?recursive=true")).status < 300
+    assert scene.world.loop.time() - began_s < 1
+
+
+@scenario(1)
+async def test_fenced_volume_with_the_agents_token_stores_queued_files_inside_the_scope(scene):
+    token = await scene.token("/volumes")
+    old = await holder(scene, token=token)
+    await warm_up(old)
+    old.cut_off()
+    await put(old, b"queued", b"acknowledged")
+    closing = old.start(old.vfs.close())
+    await Host(scene, 2, token=token).join()
+    scene.world.network.mend()
+    assert await closing == 1
+    assert await listing(scene, "/volumes/db") == ["0", "1", "2"]
+    assert await scene.read("/volumes/lost%2Bfound/host1/volumes/db/queued") == b"acknowledged"

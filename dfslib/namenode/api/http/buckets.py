@@ -74,7 +74,7 @@ class BucketRoutes:
             found = [_body(txn, bucket) for bucket in islice(buckets.scan_buckets(txn, after), limit + 1)]
             return BucketsBody(found[:limit], found[limit - 1].name if len(found) > limit else None)
 
-        await self._paths.recall([TreePath((BUCKETS,))])
+        await self._paths.recall(principal_of(request), [TreePath((BUCKETS,))])
         return answer_json(await asyncio.to_thread(self._engine.read, read))
 
     async def link(self, request: web.Request) -> web.Response:
@@ -121,7 +121,7 @@ class BucketRoutes:
         if params.raw("public") is None:
             raise InvalidArgument("parameter 'public' is missing")
 
-        await self._paths.recall([TreePath((BUCKETS, name.encode()))])
+        await self._paths.recall(principal_of(request), [TreePath((BUCKETS, name.encode()))])
         self._engine.read(partial(_get, name=name))
         change = _SetPublic(place_of(Name(name), any_entry), is_public)
         await self._service.run(change, Context(who=principal_of(request), address=request.remote or ""))

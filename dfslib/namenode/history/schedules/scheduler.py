@@ -10,6 +10,7 @@ from dfslib.errors import DfsError
 from dfslib.model import InodeId
 from dfslib.namenode.history.schedules.schedule import Schedule, live_path, read_all, take_due
 from dfslib.namenode.operations.by_path.paths import Paths
+from dfslib.namenode.operations.principal import THE_CLUSTER
 from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
 from dfslib.runtime.tasks import Tasks
@@ -82,7 +83,8 @@ class Scheduler:
     async def _run(self, directory: InodeId, path: bytes) -> None:
         text, problem = path.decode("utf-8", "replace"), "an unexpected error: see the namenode's log"
         try:
-            await self._paths.recall([TreePath([name for name in path.split(b"/") if name])], is_deep=True)
+            names = [name for name in path.split(b"/") if name]
+            await self._paths.recall(THE_CLUSTER, [TreePath(names)], is_deep=True)
             for one in await self._engine.transact(lambda txn: take_due(txn, directory, path, self._wall_ns())):
                 log.info(event("scheduled snapshot taken", path=text, name=one.name.decode()))
             problem = ""

@@ -66,7 +66,7 @@ class Paths:
         `other` is the request's second path, such as the destination of a rename. `is_deep` also waits for changes
         anywhere below the paths; writes need it, and so do reads of whole trees. The path need not exist.
         """
-        await self.recall([target.path] if other is None else [target.path, other.path], is_deep=is_deep)
+        await self.recall(who, [target.path] if other is None else [target.path, other.path], is_deep=is_deep)
         return ClientPath(self._service, self._exports, self._listings, who, target)
 
     async def find(
@@ -88,7 +88,7 @@ class Paths:
                 if isinstance(error, NotFound) and not self._leases.held_by_others(None, searched):
                     error.path = target.text
                     raise
-            await self.recall([target.path], is_deep=is_deep)
+            await self.recall(who, [target.path], is_deep=is_deep)
         return path, *await path.find(follow=follow)
 
     @property
@@ -96,17 +96,19 @@ class Paths:
         """Whether `recall` may have to wait."""
         return bool(self._leases.directories())
 
-    async def recall(self, paths: Iterable[TreePath], *, is_deep: bool = False, may_wait: bool = True) -> None:
+    async def recall(
+        self, who: Principal, paths: Iterable[TreePath], *, is_deep: bool = False, may_wait: bool = True
+    ) -> None:
         """Wait until mounts have flushed their changes along these paths, and with `is_deep` anywhere below them.
 
-        Only requests that resolve many paths themselves call this directly. Raises Unavailable, with the mount's name,
-        if that takes too long. Without `may_wait` it raises that at once, but still sends the recalls, so that a retry
-        succeeds if the mounts are healthy.
+        Changes outside the scope of `who` are not waited for. Only requests that resolve many paths themselves call
+        this directly. Raises Unavailable, with the mount's name, if that takes too long. Without `may_wait` it raises
+        that at once, but still sends the recalls, so that a retry succeeds if the mounts are healthy.
         """
         leases = self._leases
         if not leases.directories():
             return
-        find_held = partial(held_along, leases, list(paths), is_deep)
+        find_held = partial(held_along, leases, who.scope, list(paths), is_deep)
         until_s = leases.deadline_s() if may_wait else 0.0
         while held := self._engine.read(find_held):  # a flush may change how a path resolves
             await leases.recall_directories(held, until_s=until_s)

@@ -183,7 +183,7 @@ class LocationRoutes:
         """Return the layouts of the files in a batch read."""
         asked = messages.decode(signed.body, LayoutsRequest)
         who = self._client(Params(signed.request.rel_url.raw_query_string, {"within"}))
-        await self._paths.recall(_target(who, part.path).path for part in asked.files)
+        await self._paths.recall(who, (_target(who, part.path).path for part in asked.files))
         found: list[bytes] = []
         budget = _LONG_BYTES if asked.is_bounded else math.inf
         while some := asked.files[len(found) : len(found) + _BATCH_STEP]:

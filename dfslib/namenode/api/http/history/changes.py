@@ -212,7 +212,7 @@ class HistoryChangeRoutes:
                 token = token.at(None, Stage.TIGHT) if stage is Stage.FREEING else None
             if token is None or self._clock.monotonic_s() >= until_s or len(missing) >= _MISSING_MAX:
                 break
-            await self._paths.recall([part.place.target.path], is_deep=True)
+            await self._paths.recall(context.who, [part.place.target.path], is_deep=True)
         after = None if token is None else urlsafe_b64encode(msgspec.msgpack.encode(token)).decode()
         return RestoreBody(
             snapshot=source.label.decode(),

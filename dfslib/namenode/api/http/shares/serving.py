@@ -128,7 +128,7 @@ class LinkRoutes:
         who = principal_of(request)
         if (found := self._engine.read(partial(find_share, share_id=who.link))) is not None:
             with _as_seen_by_recipient(TreePath(())):
-                await self._paths.recall([TreePath(found.path)])  # a mount may have flushed only half of a save
+                await self._paths.recall(who, [TreePath(found.path)])  # a mount may have flushed only half of a save
         share = self._engine.read(partial(self._clients.share_of, who=who))
         target, query = split_url(request, prefix_names=2)
         if b".." in target.path.names:
