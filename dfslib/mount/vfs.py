@@ -690,11 +690,11 @@ class VFS:
         await self._files.fsync(handle)
         await self._writeback.until_flushed(self._files.get(handle).file.ino, self._options.timeout_s)
 
-    def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
+    def try_flush(self, handle: Handle, owner: LockOwner) -> bool:
         return (
             self._files.has(handle)
             and not self._locks.holds(self._closing(handle, owner))
-            and self._files.has_flushed(handle)
+            and self._files.try_flush(handle)
         )
 
     def _closing(self, number: Handle, owner: LockOwner) -> Holder:

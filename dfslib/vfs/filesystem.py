@@ -336,7 +336,7 @@ class FileSystem(Protocol):
         """
         ...
 
-    def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
+    def try_flush(self, handle: Handle, owner: LockOwner) -> bool:
         """Flush without waiting if possible, and return whether that has succeeded. If not, call `flush`."""
         ...
 

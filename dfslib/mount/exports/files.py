@@ -587,7 +587,7 @@ class ExportedFiles:
             place.found(attr.version)
         return attr
 
-    def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
+    def try_flush(self, handle: Handle, owner: LockOwner) -> bool:
         file = self._files.get(handle)
         return not self._locks(file).holds(file.place, owner)
 

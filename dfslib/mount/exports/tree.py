@@ -252,8 +252,8 @@ class TreeWithExports:
     async def flush(self, handle: Handle, owner: LockOwner) -> None:
         await (self._exports.flush(handle, owner) if is_exported(handle) else self._vfs.flush(handle, owner))
 
-    def has_flushed(self, handle: Handle, owner: LockOwner) -> bool:
-        return (self._exports if is_exported(handle) else self._vfs).has_flushed(handle, owner)
+    def try_flush(self, handle: Handle, owner: LockOwner) -> bool:
+        return (self._exports if is_exported(handle) else self._vfs).try_flush(handle, owner)
 
     async def fsync(self, handle: Handle, *, data_only: bool) -> None:
         await (self._exports.fsync(handle) if is_exported(handle) else self._vfs.fsync(handle, data_only=data_only))

@@ -137,7 +137,7 @@ class Requests:
             Op.STATX: self._find_attr,
             Op.IOCTL: _refuse_unknown_ioctl,
             Op.OPEN: self._find_open,
-            Op.FLUSH: self._find_flushed,
+            Op.FLUSH: self._try_flush,
             Op.RELEASE: self._find_released,
             Op.OPENDIR: self._find_directory,
             Op.READDIR: self._find_entries,
@@ -191,9 +191,9 @@ class Requests:
         opened = self._fs.find_open(request.caller, request.node, flags)
         return None if opened is None else KernelAnswer([_opened(opened)])
 
-    def _find_flushed(self, request: KernelRequest) -> KernelAnswer | None:
+    def _try_flush(self, request: KernelRequest) -> KernelAnswer | None:
         handle, _, _, owner = fuse.FLUSH_IN.unpack_from(request.data)
-        return _EMPTY if self._fs.has_flushed(handle, owner) else None
+        return _EMPTY if self._fs.try_flush(handle, owner) else None
 
     def _find_released(self, request: KernelRequest) -> KernelAnswer | None:
         return _EMPTY if self._fs.begin_release(fuse.RELEASE_IN.unpack_from(request.data)[0]) else None

@@ -413,7 +413,7 @@ class OpenFiles:
             writer = self._writers[file.ino] = Writer(file, self._outlets)
         return writer
 
-    def has_flushed(self, number: Handle) -> bool:
+    def try_flush(self, number: Handle) -> bool:
         """Flush a closing handle if that needs no waiting, and return whether it is flushed."""
         handle = self._handles.get(number)
         if handle is None or handle.fenced is not None:

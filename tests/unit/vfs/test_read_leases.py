@@ -303,7 +303,7 @@ def test_a_cold_small_file_is_one_question_and_the_rest_needs_no_task() -> None:
         ino = await write(one, b"f", b"old")
         await other.lookup(PROGRAM, ROOT, b"f")
         assert (opened := other.find_open(PROGRAM, ino, os.O_RDONLY)) is not None
-        assert other.has_flushed(opened.handle, OWNER)
+        assert other.try_flush(opened.handle, OWNER)
         assert other.begin_release(opened.handle)
         await write(one, b"f", b"new")
         assert await read(other, ino) == b"new"

@@ -107,7 +107,7 @@ def test_the_kernel_does_not_keep_pages_from_before_a_change_that_nobody_told_of
     with_two_mounts(run)
 
 
-@pytest.mark.parametrize("use", ["read", "flush", "has_flushed"])
+@pytest.mark.parametrize("use", ["read", "flush", "try_flush"])
 def test_each_open_drops_older_pages_until_one_is_known_to_have_done_so(use: str) -> None:
     async def run(ino: InodeId, here: Opened, there: Opened) -> None:
         vfs, older = here
@@ -121,7 +121,7 @@ def test_each_open_drops_older_pages_until_one_is_known_to_have_done_so(use: str
         elif use == "flush":
             await vfs.flush(first.handle, LockOwner(1))
         else:
-            vfs.has_flushed(first.handle, LockOwner(1))
+            vfs.try_flush(first.handle, LockOwner(1))
         assert (await vfs.open(PROGRAM, ino, os.O_RDONLY)).keep_cache
 
     with_two_mounts(run)
