@@ -10,7 +10,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from dfslib.errors import InvalidArgument, NoSpace
-from dfslib.model import CAPABILITY_XATTR, ID_MAX, Attr
+from dfslib.model import CAPABILITY_XATTR, ID_MAX, Attr, User
 
 ACCESS_XATTR: Final = b"system.posix_acl_access"
 DEFAULT_XATTR: Final = b"system.posix_acl_default"
@@ -48,6 +48,12 @@ def pack(entries: Iterable[AclEntry]) -> bytes:
 def unpack(value: bytes) -> Iterator[AclEntry]:
     """Decode a value that `pack` has returned."""
     return map(AclEntry._make, _ENTRY.iter_unpack(value[len(_HEADER) :]))
+
+
+def entries_for(value: bytes, user: User) -> bytes:
+    """Return an ACL without the named entries that do not apply to the user, whose permissions stay the same."""
+    own = {USER: (user.uid,), GROUP: user.all_groups}
+    return value and pack(entry for entry in unpack(value) if entry.tag not in own or entry.id in own[entry.tag])
 
 
 def is_private(mode: int) -> bool:

@@ -11,14 +11,18 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import AccessDenied, DfsError, Exported, NotFound
-from dfslib.model import ROOT, Entry, FileType, InodeId, is_in_snapshot
+from dfslib.model import ROOT, Attr, Entry, FileType, InodeId, User, is_in_snapshot
 from dfslib.namenode.operations.by_path.changes import FindWritable
 from dfslib.namenode.operations.by_path.contents import Copied
 from dfslib.namenode.operations.by_path.literal import absolute
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.queries import GetAttr
 from dfslib.namenode.operations.scope import Directory, Scope
 from dfslib.namenode.operations.snapshots import RestorePart
+from dfslib.security import acl
 from dfslib.tree import keys, records
 from dfslib.tree.lookup import Location, TreePath, resolve
 from dfslib.tree.operations.names import Create, MakeDirectories
@@ -95,21 +99,38 @@ class Bounds:
         """Return whether `directory` is an ancestor of the scope."""
         return directory in self._above
 
-    def ancestor_entries(self, directory: InodeId) -> list[Entry] | None:
+    def ancestor_entries(self, directory: InodeId, user: User | None) -> list[Entry] | None:
         """Return the entries that lead to the scope, in order, or None if `directory` is not one of its ancestors."""
-        if (names := self._above.get(directory)) is None:
+        if not self.is_above(directory):
             return None
-        found = ((name, records.get_dentry(self._txn, directory, name)) for name in sorted(names))
-        return [
-            Entry(name, records.get_attr(self._txn, dentry.ino))
-            for name, dentry in found
-            if dentry is not None and dentry.type is FileType.DIRECTORY
-        ]
+        return [Entry(name, self.shown(records.get_attr(self._txn, ino), user)) for name, ino in self._leads(directory)]
+
+    def shown(self, attr: Attr, user: User | None) -> Attr:
+        """Return attributes as the client sees them. Those of an ancestor say nothing about its hidden entries.
+
+        Its link count covers only the visible ones, its times are its birth time, and its ACLs name no other user.
+        """
+        if not self.is_above(attr.ino):
+            return attr
+        if user is not None:
+            attr = replace(attr, acl=acl.entries_for(attr.acl, user), default_acl=b"")
+        nlink, born_ns = 2 + len(self._leads(attr.ino)), attr.btime_ns
+        return replace(attr, nlink=nlink, size=0, atime_ns=born_ns, mtime_ns=born_ns, ctime_ns=born_ns, version=0)
+
+    def _leads(self, ancestor: InodeId) -> list[tuple[bytes, InodeId]]:
+        """Return the subdirectories of an ancestor that lead to the scope, sorted by name."""
+        found = ((name, records.get_dentry(self._txn, ancestor, name)) for name in sorted(self._above[ancestor]))
+        return [(name, dentry.ino) for name, dentry in found if dentry and dentry.type is FileType.DIRECTORY]
 
     def has_attr(self, location: Location) -> bool:
         """Return whether a location is in scope. A file is judged by the directory in which it was found."""
         attr = location.attr
         return self.has(attr.ino if attr is not None and attr.is_dir else location.parent)
+
+
+def attr_seen_by(txn: ReadTxn, who: Principal, attr: Attr) -> Attr:
+    """Return attributes as a client sees them (`Bounds.shown`)."""
+    return Bounds(txn, who.scope).shown(attr, who.user) if who.scope.is_limited and attr.is_dir else attr
 
 
 def require_within(txn: ReadTxn, what: Operation | Query[object], scope: Scope) -> None:

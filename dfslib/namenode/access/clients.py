@@ -6,13 +6,13 @@ import hmac
 import logging
 from collections.abc import Callable, Container, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, NoToken, NotPermitted, RightsChanged
-from dfslib.model import NodeId, Rights
-from dfslib.namenode.access.bounds import require_within
+from dfslib.model import Attr, NodeId, Rights
+from dfslib.namenode.access.bounds import attr_seen_by, require_within
 from dfslib.namenode.access.inodes import filter_visible, require_learned
 from dfslib.namenode.access.principal_cache import PrincipalCache
 from dfslib.namenode.access.principals import maker_of, of_token
@@ -310,15 +310,21 @@ class Clients:
             done = operation.run(txn, now_ns)
             if context.who.rights is not Rights.ADMIN and clears_immutable(txn):
                 raise NotPermitted("only an admin token can clear the immutable flag")
+        else:
+            done = operation.run(WriteView(txn, user, by_number=context.learned is not None), now_ns)
+            if done.attr is not None:  # the view may have changed its owner
+                done = done._replace(attr=records.find_attr(txn, done.attr.ino))
+        if done.attr is None or done.created or not context.who.scope.is_limited:
             return done
-        done = operation.run(WriteView(txn, user, by_number=context.learned is not None), now_ns)
-        # the view may have changed its owner
-        return done if done.attr is None else done._replace(attr=records.find_attr(txn, done.attr.ino))
+        return done._replace(attr=attr_seen_by(txn, context.who, done.attr))  # `mkdir -p` finds an ancestor
 
     def read(self, txn: ReadTxn, query: Query[T], context: Context) -> T:
         """Run a query with the client's permissions."""
         user = context.who.user
-        return query.read(txn if user is None else ReadView(txn, user, by_number=context.learned is not None))
+        found = query.read(txn if user is None else ReadView(txn, user, by_number=context.learned is not None))
+        if context.who.scope.is_limited and isinstance(found, Attr):
+            return cast(T, attr_seen_by(txn, context.who, found))
+        return found
 
 
 def _of_enabled(txn: ReadTxn, token: TokenRecord) -> Principal:

@@ -38,7 +38,7 @@ class Entries:
         """Return the entries that a client may see in an ancestor of its scope, or None if no filter applies."""
         if not who.scope.is_limited:
             return None
-        return self._engine.read(lambda txn: Bounds(txn, who.scope).ancestor_entries(directory))
+        return self._engine.read(lambda txn: Bounds(txn, who.scope).ancestor_entries(directory, who.user))
 
 
 async def _once(page: list[Entry]) -> AsyncIterator[list[Entry]]:

@@ -74,14 +74,15 @@ class Describe(Query[wire.Described], frozen=True):
             members.append(member := describe(entry.name, entry.attr, depth + 1, is_shown))
             if member.properties or member.locks:
                 size_bytes += len(records.encode(member))
-        own = describe(location.name, attr, depth, not is_above)
+        shown = Bounds(txn, scope).shown(attr, user_of(txn)) if is_above else attr
+        own = describe(location.name, shown, depth, not is_above)
         return wire.Described(own, inherited[-_INHERITED_MAX:], members, more, {})
 
     def _entries(self, txn: ReadTxn, attr: Attr, is_above: bool) -> Iterable[Entry]:
         if self.call.after is None or not attr.is_dir:
             return ()
         if is_above:
-            leading = Bounds(txn, self.scope).ancestor_entries(attr.ino) or ()
+            leading = Bounds(txn, self.scope).ancestor_entries(attr.ino, user_of(txn)) or ()
             return [entry for entry in leading if entry.name > self.call.after]
         require(user_of(txn), attr, LIST)
         require_entries(txn, attr.ino)
