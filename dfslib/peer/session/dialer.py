@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import aiohttp
 
-from dfslib.errors import AccessDenied, InvalidArgument, LimitReached, NoToken, Unavailable
+from dfslib.errors import AccessDenied, DfsError, InvalidArgument, LimitReached, NoToken, Unavailable
+from dfslib.runtime.backoff import Backoff
 from dfslib.runtime.shown_token import ShownToken, authorization
 from dfslib.runtime.tls import ClientTls
 from dfslib.transfer.peer_session import why_no_answer
@@ -26,6 +27,17 @@ _HEARTBEAT_S: Final = 5.0
 """The ping interval. A connection is closed if the pong takes half this long, since a peer may vanish silently."""
 _RENEW_S: Final = 35.0
 """Longer than a lookup in the local Docker engine may take."""
+_REFUSED_FIRST_S: Final = 0.5
+_REFUSED_MOST_S: Final = 60.0
+"""A rejected token is tried again, because its user may be enabled. Each attempt is a line in the audit log."""
+
+
+class _Refusal(NamedTuple):
+    """A token that the namenode has rejected, and the event loop time from which it may be sent again."""
+
+    token: str
+    error: DfsError
+    until_s: float
 
 
 class Dialer:
@@ -34,6 +46,8 @@ class Dialer:
         self._tls = tls
         self._http: aiohttp.ClientSession | None = None
         self._reading: asyncio.Task[str] | None = None
+        self._refusal: _Refusal | None = None
+        self._backoff = Backoff(_REFUSED_FIRST_S, _REFUSED_MOST_S)
 
     def start(self) -> None:
         self._http = aiohttp.ClientSession(
@@ -63,6 +77,21 @@ class Dialer:
         return token
 
     async def _open(self, url: str, token: str) -> aiohttp.ClientWebSocketResponse:
+        """Send a new token at once, and a rejected one ever more rarely. In between, repeat its error."""
+        now_s, last = asyncio.get_running_loop().time(), self._refusal
+        if last is None or last.token != token:
+            self._backoff.reset()
+        elif now_s < last.until_s:
+            raise last.error.again()
+        try:
+            socket = await self._handshake(url, token)
+        except (NoToken, AccessDenied) as error:
+            self._refusal = _Refusal(token, error.again(), now_s + self._backoff.next_s())
+            raise
+        self._refusal = None
+        return socket
+
+    async def _handshake(self, url: str, token: str) -> aiohttp.ClientWebSocketResponse:
         assert self._http is not None
         try:
             async with asyncio.timeout(_HANDSHAKE_S):
