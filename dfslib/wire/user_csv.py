@@ -83,7 +83,9 @@ def _decode(data: bytes) -> str:
     try:
         return data.decode("utf-16" if is_wide else "utf-8-sig")
     except UnicodeDecodeError:
-        raise InvalidArgument('the file is not text in UTF-8: save it as "CSV UTF-8"') from None
+        raise InvalidArgument(
+            'the file is not text in UTF-8: in Excel, use Save As with the type "CSV UTF-8 (Comma delimited)"'
+        ) from None
 
 
 def _rows(text: str, delimiter: str) -> Iterator[tuple[int, list[str]]]:

@@ -43,6 +43,7 @@ def test_directories_are_split_only_before_a_slash():
         (b"ann,design\n", "needs a header"),
         (b"name\n", "has 0"),
         (b"name\nzo\xeb\n", "CSV UTF-8"),
+        ("name;#full name\r\nzoe;Zoë Müller\r\n".encode("cp1252"), 'Save As with the type "CSV UTF-8'),
         (b"name,qouta\nann,1G\n", "line 1: unknown column 'qouta'"),
         (b"name,login\nAnn Lee,ann\n", "line 1: two columns"),
         (b'name,#note\n\nann,"a\nb"\n,x\n', "line 5: the name is missing"),
