@@ -23,6 +23,7 @@ from dfslib.errors import (
     LockLost,
     NotFound,
     Stale,
+    TokenRefused,
     Unavailable,
     VolumeFenced,
 )
@@ -57,7 +58,7 @@ from dfslib.vfs.data.open_files import OpenFiles
 from dfslib.vfs.data.prefetch import Prefetcher
 from dfslib.vfs.data.quota_grants import RETURN_EVERY_S, QuotaGrants
 from dfslib.vfs.data.reader import Reader
-from dfslib.vfs.data.salvage import Salvage, Unflushed, store_on_host
+from dfslib.vfs.data.salvage import HostRescue, Salvage, Unflushed, by_file, store_on_host
 from dfslib.vfs.data.shared_blocks import SharedBlocks
 from dfslib.vfs.data.space_grant import SpaceGrant
 from dfslib.vfs.data.writer import WriterContext
@@ -177,9 +178,10 @@ class VFS:
         self._reserve = SpaceGrant(self._session, self._files, budget)
         self._salvage = Salvage(self._session, self._files, self._tasks, self._names, name)
         self._shared_blocks = SharedBlocks(self._session, self._datanodes)
+        self._rescue = HostRescue(ports.disk, options.lost_found, self._tasks)
         self._writeback = MetadataWriteback(
             self._session, clock, self._tasks, self._files, self._shared_blocks, self._queue_forget,
-            self._names, name,
+            self._names, name, self._rescue.add,
         )  # fmt: skip
         if options.completes:
             self._session.writeback = self._files.writeback = self._writeback
@@ -266,6 +268,9 @@ class VFS:
             try:
                 late = await self._flush_unless_revoked()
                 unflushed = self._unflushed() if late is None else []
+                if late and isinstance(self._session.refusal, TokenRefused):
+                    self._rescue.add(self._unflushed_writes(), self._session.refusal)
+                await self._rescue.flush()
             finally:
                 await asyncio.shield(self._shut_down())  # a session that lived on would keep its volume
             if unflushed:
@@ -305,17 +310,17 @@ class VFS:
         self._local.close()
 
     def _unflushed(self) -> list[Unflushed]:
-        """Return the data that a fenced volume has not flushed. Queued writes precede buffered ones of their file."""
+        """Return the data that a fenced volume has not flushed."""
         assert self.volume is not None and self._fence is not None
-        writes = [
+        return by_file(self._unflushed_writes(), self._fence, self.volume.path)
+
+    def _unflushed_writes(self) -> list[tuple[Attr, str, Sequence[tuple[int, Buffer]]]]:
+        """Return the writes with their files and paths. Queued writes precede buffered ones of their file."""
+        return [
             *((one.file, one.path, one.pieces) for one in self._salvage.unstored),
             *self._writeback.unflushed_writes(),
             *((file, self._names.path_to(file.ino), pieces) for file, pieces in self._files.unflushed()),
         ]
-        files: dict[InodeId, tuple[Attr, str, list[tuple[int, Buffer]]]] = {}
-        for file, path, pieces in writes:
-            files.setdefault(file.ino, (file, path, []))[2].extend(pieces)
-        return [Unflushed(*one, self._fence, self.volume.path) for one in files.values()]
 
     async def _store_in_lost_found(self, unflushed: Sequence[Unflushed]) -> None:
         """Store a fenced volume's data through a new session that has not joined the volume, or else on this host."""
@@ -580,7 +585,7 @@ class VFS:
             exclusive=bool(flags & os.O_EXCL), open=True, open_mode=open_mode(flags), umask=umask,
         )  # fmt: skip
         if (answer := self._naming.create_here(operation)) is not None:
-            attr, number = answer.attr, self._files.open_created(answer, flags)
+            attr, number = answer.attr, self._files.open_created(caller, answer, flags)
         else:
             attr, number = await self._create(caller, operation, flags, kill_privileges=kill_privileges)
         self._retries.done(caller)

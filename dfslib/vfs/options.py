@@ -33,6 +33,6 @@ class Options(NamedTuple):
     volume: JoinVolume | None = None
     """The volume to join. Its directory becomes the mount's root."""
     lost_found: Path | None = None
-    """The folder on this host for the unflushed data of a fenced volume, if it cannot be stored in the cluster."""
+    """The folder on this host for unflushed data that cannot be stored in the cluster."""
     data_url: str = ""
     """An address that leads to any datanode, to use in place of their public URLs."""

@@ -504,6 +504,7 @@ class Punch(msgspec.Struct, frozen=True, array_like=True, tag=22):
     start: int
     end: int
     generation: int = 0
+    caller_uid: int | None = None
 
 
 class CopyRange(msgspec.Struct, frozen=True, array_like=True, tag=23):
@@ -520,6 +521,7 @@ class CopyRange(msgspec.Struct, frozen=True, array_like=True, tag=23):
     length: int
     generation: int = 0
     whole: bool = False
+    caller_uid: int | None = None
 
 
 class GetLock(msgspec.Struct, frozen=True, array_like=True, tag=24):

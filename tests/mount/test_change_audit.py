@@ -9,6 +9,7 @@ import pytest
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.access.test_change_audit import IMMUTABLE, changes
 from tests.cluster.harness.admin_token import make_admin
+from tests.mount.real_mount import run_python
 
 
 @pytest.mark.parametrize("meta", ["local", "sync"])
@@ -54,3 +55,28 @@ def test_root_on_a_mount_with_a_write_token_cannot_clear_the_immutable_flag(make
                 change()
         assert mount.stop() == 0
         assert admin.read_bytes("/own/f") == b"kept"
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to act as another local user")
+def test_mappings_allocations_and_copies_name_the_calling_uid(make_cluster, make_mount):
+    cluster = make_cluster(1, DFS_AUDIT="changes", DFS_LOG_FORMAT="json")
+    with HttpNameNode(cluster.url) as dfs:
+        dfs.write_bytes("/file", bytes(8192))
+        dfs.chmod("/file", 0o666)
+    before = len(changes(cluster))
+    mount = make_mount(cluster.url)
+    program = """
+import mmap, os, subprocess
+os.setuid(41005)
+file = os.open("file", os.O_RDWR)
+with mmap.mmap(file, 4096) as pages:
+    pages[0] = 1
+    pages.flush()
+os.posix_fallocate(file, 0, 20000)
+os.copy_file_range(file, file, 4096, 0, 8192)
+subprocess.run(["fallocate", "--punch-hole", "--length", "4096", "file"], check=True)
+"""
+    run_python(program, mount.path)
+    assert mount.stop() == 0
+    found = [(line["action"], line.get("caller_uid")) for line in changes(cluster)[before:]]
+    assert found == [(action, "41005") for action in ("write", "truncate", "copy", "punch")]

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import os
 import pwd
+import shlex
+import socket
 import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
@@ -15,9 +18,9 @@ import requests
 from tests.cluster.harness.admin_token import administering
 from tests.cluster.harness.exporter import Exporter
 from tests.cluster.harness.plain_http import address_of
-from tests.cluster.harness.real_cluster import MakeCluster, wait_until
+from tests.cluster.harness.real_cluster import ROOT, MakeCluster, wait_until
 from tests.deadline import DEADLINE_S
-from tests.mount.real_mount import MakeMount
+from tests.mount.real_mount import MakeMount, run
 
 DATA = os.urandom(300_000)
 
@@ -132,3 +135,108 @@ def test_an_export_follows_the_rights_of_a_mounts_user(
         dfs.set_user("ann", remove_directories=["/machines"])
         wait_until(lambda: fails(os.pread, held, 10, 0), "the open file is refused")
         assert fails(path.read_bytes)
+
+
+def test_directories_above_the_granted_ones_do_not_show_other_users(make_cluster, make_mount, tmp_path):
+    cluster = make_cluster(1)
+    with administering(cluster) as dfs:
+        dfs.mkdir("/home")
+        dfs.chmod("/home", 0o700)  # so each user gets an ACL entry
+        ann = dfs.add_user("ann")
+        (tmp_path / "token").write_text(dfs.create_token(user="ann").token)
+
+        def seen():
+            top = make_mount(cluster.url, "-o", f"token_file={tmp_path}/token").path
+            return run("stat -c '%h %s %x %y %z' . home; ls -ld --full-time home; getfacl -n home", top)
+
+        before = seen()
+        dfs.add_user("bob")
+        dfs.mkdir("/other")
+        assert seen() == before
+        assert before.startswith("3 0 ")
+        assert f"user:{ann.uid}:" in before
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root's copies keep the owner")
+def test_root_copies_a_tree_with_its_owners_to_a_members_mount(make_cluster, make_mount, tmp_path):
+    cluster = make_cluster(1)
+    with administering(cluster) as dfs:
+        design = dfs.add_group("design", directories=["/teams/design"])
+        ann = dfs.add_user("ann", groups=["design"])
+        (tmp_path / "token").write_text(dfs.create_token(user="ann").token)
+        top = make_mount(cluster.url, "-o", f"token_file={tmp_path}/token").path
+        run("mkdir -p tree/sub; echo x > tree/sub/file; ln -s sub tree/link; chown -R 41005:41005 tree/sub", tmp_path)
+        for target, gid in (("home/ann", ann.gid), ("teams/design", design.gid)):
+            run(f"cp -a {tmp_path}/tree cp; for _ in 1 2; do rsync -a {tmp_path}/tree/ rsync; done", top / target)
+            copies = [dfs.stat(f"/{target}/{copy}/sub/file") for copy in ("cp", "rsync")]
+            assert [(one.uid, one.gid, one.size) for one in copies] == [(ann.uid, gid, 2)] * 2
+        os.chown(top / "home/ann/cp", 0, design.gid)
+        assert (dfs.stat("/home/ann/cp").uid, dfs.stat("/home/ann/cp").gid) == (ann.uid, design.gid)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to act as another local user")
+def test_an_ordinary_user_mounts_with_a_members_token(make_cluster):
+    cluster, person = make_cluster(1), pwd.getpwnam("nobody")
+    dfs_py = shlex.join([sys.executable, str(ROOT / "dfs.py")])
+    use = f"""
+        cd /mnt; mkdir dfs tree; echo text > tree/file; chgrp 41005 tree/file
+        {dfs_py} mount dfs {cluster.url}; trap '{dfs_py} umount dfs' EXIT
+        cp -a tree dfs/home/ann/; rsync -a tree dfs/teams/design/; echo more >> dfs/teams/design/tree/file
+        stat -c %u dfs/home/ann; ls dfs/home
+    """
+    # In a namespace of its own, /dev/fuse is open to everybody, as udev makes it.
+    prepare = f"""
+        mount -t tmpfs -o dev none /mnt; mknod -m 666 /mnt/fuse c 10 229; mount --bind /mnt/fuse /dev/fuse
+        setpriv --reuid {person.pw_uid} --regid {person.pw_gid} --groups 41005 bash -euc {shlex.quote(use)}
+    """
+    with administering(cluster) as dfs:
+        dfs.add_group("design", directories=["/teams/design"])
+        ann, _ = dfs.add_user("ann", groups=["design"]), dfs.add_user("bob")
+        token = dfs.create_token(user="ann").token
+        said = run(["unshare", "--mount", "bash", "-euc", prepare], DFS_TOKEN=token, HOME="/mnt")
+        assert said.split()[-2:] == [str(person.pw_uid), "ann"]
+        assert dfs.stat("/home/ann/tree/file").uid == ann.uid
+        assert dfs.read_bytes("/teams/design/tree/file") == b"text\nmore\n"
+
+
+@pytest.mark.parametrize("change", ["demote", "disable", "disable and enable"])
+def test_unflushed_changes_of_a_former_admin_are_neither_lost_nor_applied(
+    make_cluster, make_mount, tmp_path, monkeypatch, change
+):
+    cluster = make_cluster(1)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    with administering(cluster) as dfs:
+        dfs.add_user("ann", role="admin")
+        (tmp_path / "token").write_text(dfs.create_token(user="ann").token)
+        mount = make_mount(cluster.url, "-o", f"token_file={tmp_path}/token,timeout=5")
+        (work := mount.path / "work").mkdir()
+        for number in range(20):  # the mount gets a lease on the directory
+            with (work / f"early{number}").open("wb", buffering=0) as early:
+                early.write(b"early")
+                os.fsync(early.fileno())
+        cluster.namenode.pause()
+        (work / "closed").write_bytes(b"closed")
+        mount.pause()
+        cluster.namenode.kill()  # so the flush has certainly not arrived
+        cluster.namenode.start()
+        if change == "demote":
+            dfs.set_user("ann", role="member")
+        else:
+            dfs.disable_user("ann")
+        mount.resume()
+        wait_until(lambda: fails(names, work), "the old rights have ended")
+        if change == "disable and enable":
+            dfs.enable_user("ann")
+            wait_until(lambda: not fails(names, work), "the mount is accepted again")
+            assert (mount.stop(), dfs.read_bytes("/work/closed")) == (0, b"closed")
+            return
+        if change == "demote":
+            (mount.path / "home/ann/later").write_bytes(b"later")
+            assert dfs.stat("/home/ann/later").uid == dfs.user("ann").uid
+        assert mount.stop() != 0
+        if change == "disable":  # the mount could not end its session
+            dfs.evict(f"{socket.gethostname()}:{mount.path}")
+        assert not dfs.exists("/work/closed")
+        (kept,) = tmp_path.glob("state/dfs/lost+found/*/work/closed")
+        assert kept.read_bytes() == b"closed"
+        assert str(kept) in mount.log.read_text()

@@ -11,8 +11,10 @@ import asyncio
 import logging
 import math
 import os
+import pwd
 import socket
 import sys
+import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -151,8 +153,8 @@ class Mount:
         options = Options(
             settings.cache_bytes, settings.timeout_s, settings.names, settings.token, settings.local_folders,
             settings.unchanging, settings.completes, notes_accesses=not flags_of(settings.kernel_options) & MS_NOATIME,
-            stable_cookies=settings.stable_cookies, owner=self, lost_found=settings.lost_found,
-            data_url=settings.data_url,
+            stable_cookies=settings.stable_cookies, owner=self, data_url=settings.data_url,
+            lost_found=settings.lost_found or _lost_found(),
             volume=JoinVolume(settings.volume, host, definitions=settings.definitions) if settings.volume else None,
         )  # fmt: skip
         self._vfs = VFS(settings.url, f"{host}:{settings.mountpoint}", options, SYSTEM, mounts.resources)
@@ -356,6 +358,17 @@ async def _find_directory(tree: FileSystem, path: str) -> InodeId:
             raise InvalidArgument(f"{path}: {name} {what}")
         directory = attr.ino
     return directory
+
+
+def _lost_found() -> Path | None:
+    """Return a new mount's folder for data that cannot be stored in the cluster, or None if the user has no home."""
+    state = Path(os.environ.get("XDG_STATE_HOME", ""))
+    if not state.is_absolute():
+        try:
+            state = Path(pwd.getpwuid(os.geteuid()).pw_dir, ".local/state")  # sudo may keep the caller's HOME
+        except KeyError:
+            return None
+    return state / "dfs/lost+found" / f"{time.strftime('%Y%m%d-%H%M%S')}-{os.getpid()}"
 
 
 def _fusepy_options(settings: MountSettings) -> dict[str, object]:

@@ -378,6 +378,9 @@ class Requests:
     # -------------------------------------------------------------------------------------- attributes and content
 
     async def _set_attr(self, session: Session, seq: int, request: wire.SetAttr) -> wire.Attributes:
+        if session.who.is_member and (user := session.who.user) is not None:
+            # `cp -a` and `rsync -a` name the host's ids, and fail if they are refused. An upload ignores them too.
+            request = replace(request, uid=None, gid=request.gid if request.gid in user.all_groups else None)
         return await self._attributes(session, seq, operation_of(request), fence=Fence(request.ino, request.generation))
 
     async def _set_xattr(self, session: Session, seq: int, request: wire.SetXattr) -> wire.Done:
@@ -396,7 +399,7 @@ class Requests:
         return await self._done(session, seq, attributes.NoteAccess(times))
 
     async def _punch(self, session: Session, seq: int, request: wire.Punch) -> wire.Attributes:
-        operation = Punch(ByNumber(request.ino), request.start, request.end)
+        operation = Punch(ByNumber(request.ino), request.start, request.end, request.caller_uid)
         return await self._attributes(session, seq, operation, fence=Fence(request.ino, request.generation))
 
     async def _attributes(

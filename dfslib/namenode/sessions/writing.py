@@ -183,7 +183,7 @@ class Writing:
     async def copy_range(self, session: Session, seq: int, request: wire.CopyRange) -> wire.Attributes:
         self._unsynced.shared(numbers.split(request.source).ino, request.target)  # a snapshot has the file's blocks
         source = Range(request.source, request.source_offset, request.source_offset + request.length)
-        operation = CopyRange(source, request.target, request.target_offset, request.whole)
+        operation = CopyRange(source, request.target, request.target_offset, request.whole, request.caller_uid)
         fence = Fence(request.target, request.generation)
         outcome = await self._service.run(operation, self._contexts.context(session, seq, fence=fence))
         return _answer(outcome.done, append=False, length=0)

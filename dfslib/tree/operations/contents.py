@@ -76,6 +76,7 @@ class Punch(Operation, frozen=True):
     inode: Inode
     start: int
     end: int
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         return Done(content.punch(txn, self.inode.number(txn), self.start, self.end, now_ns))
@@ -91,6 +92,7 @@ class CopyRange(Operation, frozen=True):
     target: InodeId
     offset: int
     whole: bool = False
+    caller_uid: int | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if self.whole and records.get_attr(txn, self.source.ino).size < self.source.end:

@@ -47,6 +47,8 @@ class OpenFile:
     def __init__(self, file: File, *, mode: OpenMode = OpenMode.READ, is_reported: bool = True) -> None:
         self.file = file
         self.mode = mode
+        self.uid: int | None = None
+        """The uid of the process that opened it, if known."""
         self.is_descriptor = True
         """False if the mount opened it for itself, to keep the file for a path lookup."""
         self.is_reported = is_reported
@@ -181,6 +183,12 @@ class File:
     def may_be_mapped(self) -> bool:
         """Whether programs may write the file through a mapping. A mapping keeps its handle open."""
         return any(handle.mode is OpenMode.MAP for handle in self.handles)
+
+    @property
+    def mapping_uid(self) -> int | None:
+        """The only uid that may have mapped the file for writing, or None. The kernel's write-back names no process."""
+        uids = {handle.uid for handle in self.handles if handle.mode is OpenMode.MAP}
+        return uids.pop() if len(uids) == 1 else None
 
     @property
     def modes(self) -> list[OpenMode]:

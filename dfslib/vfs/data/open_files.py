@@ -107,14 +107,14 @@ class OpenFiles:
             return not answer.created and not (is_file and may_open(caller, answer.attr, flags))
 
         answer, epoch = await self._request_open(operation, refuse)
-        file, _, number = self._opened(answer, epoch, flags)
+        file, _, number = self._opened(answer, epoch, flags, caller.uid)
         if not answer.created and flags & os.O_TRUNC:
             await self._truncate(file, number, kill_privileges, caller.uid)
         return self.states.present(file.attr), number, answer.directories
 
-    def open_created(self, answer: wire.Attributes, flags: int) -> Handle:
+    def open_created(self, caller: Caller, answer: wire.Attributes, flags: int) -> Handle:
         """Open a file that was created under an exclusive lease in this step of the event loop."""
-        return self._opened(answer, self._leases.epoch, flags)[2]
+        return self._opened(answer, self._leases.epoch, flags, caller.uid)[2]
 
     async def open(
         self, ino: InodeId, flags: int, *, kill_privileges: bool, refuse: Callable[[Attr], bool] = lambda _: False,
@@ -126,7 +126,7 @@ class OpenFiles:
         """
         operation = wire.Open(ino, open_mode=open_mode(flags))
         answer, epoch = await self._request_open(operation, lambda answer: refuse(answer.attr))
-        file, handle, number = self._opened(answer, epoch, flags)
+        file, handle, number = self._opened(answer, epoch, flags, uid)
         if flags & os.O_TRUNC:
             await self._truncate(file, number, kill_privileges, uid)
         elif (flags & os.O_ACCMODE) == os.O_RDONLY and answer.attr.size <= _FETCH_AT_OPEN:
@@ -190,7 +190,7 @@ class OpenFiles:
         return answer, epoch
 
     def _opened(
-        self, answer: wire.Attributes, epoch: int, flags: int, *, is_reported: bool = True
+        self, answer: wire.Attributes, epoch: int, flags: int, uid: int | None = None, *, is_reported: bool = True
     ) -> tuple[File, OpenFile, Handle]:
         ino = answer.attr.ino
         changed = self._leases.has_changed(ino, epoch)
@@ -213,6 +213,7 @@ class OpenFiles:
             file.layouts.learn_whole(self._parts.layout(answer, is_cached=not is_reported))
         file.opens += is_reported
         handle = OpenFile(file, mode=OpenMode.DIRECT if answer.direct else open_mode(flags), is_reported=is_reported)
+        handle.uid = uid
         handle.is_descriptor = flags != os.O_PATH
         handle.notes_access = self.accesses.are_noted_for(flags) and not is_in_snapshot(ino)
         file.handles.add(handle)
@@ -400,7 +401,7 @@ class OpenFiles:
             self._clock.wall_ns(),
             append=append,
             kill_privileges=kill_privileges,
-            uid=None if by_kernel else caller.uid,
+            uid=handle.file.mapping_uid if by_kernel else caller.uid,
         )
         if kill_privileges and handle.file.attr.unprivileged_mode != handle.file.attr.mode:
             self._kernel.drop_attributes(handle.file.ino)  # the kernel updates the size by itself, but not the mode

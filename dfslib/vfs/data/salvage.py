@@ -11,7 +11,7 @@ import asyncio
 import logging
 import os
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -115,6 +115,40 @@ class Salvage:
             self._files.release(handle)
 
 
+def by_file(
+    writes: Iterable[tuple[Attr, str, Sequence[tuple[int, Buffer]]]], reason: DfsError, fenced: str = ""
+) -> list[Unflushed]:
+    """Join the writes to each file, in their order."""
+    files: dict[InodeId, tuple[Attr, str, list[tuple[int, Buffer]]]] = {}
+    for file, path, pieces in writes:
+        files.setdefault(file.ino, (file, path, []))[2].extend(pieces)
+    return [Unflushed(*one, reason, fenced) for one in files.values()]
+
+
+class HostRescue:
+    """Stores writes in `folder` on this host when the mount has lost the right to store them in the cluster.
+
+    It works in the background, because the folder may be in this mount, whose calls wait for a replay.
+    """
+
+    def __init__(self, disk: Disk, folder: Path | None, tasks: Tasks) -> None:
+        self._disk = disk
+        self._folder = folder
+        self._tasks = tasks
+        self._storing: set[asyncio.Task[None]] = set()
+
+    def add(self, writes: Iterable[tuple[Attr, str, Sequence[tuple[int, Buffer]]]], reason: DfsError) -> None:
+        if self._folder is not None and (files := by_file(writes, reason)):
+            task = self._tasks.spawn(asyncio.to_thread(store_on_host, self._disk, self._folder, files), "rescue")
+            self._storing.add(task)
+            task.add_done_callback(self._storing.remove)
+
+    async def flush(self) -> None:
+        """Wait until all is stored, or its loss is logged."""
+        if self._storing:
+            await asyncio.wait(self._storing)
+
+
 def store_on_host(disk: Disk, folder: Path | None, unflushed: Sequence[Unflushed]) -> None:
     """Store writes below a new local folder that only this user can enter, and log where, or their loss. Blocks."""
     for writes in unflushed:
@@ -126,7 +160,7 @@ def store_on_host(disk: Disk, folder: Path | None, unflushed: Sequence[Unflushed
         except OSError as error:
             log.error(event("writes lost", **_fields(writes), lost_found=error))  # noqa: TRY400
         else:
-            log.error(event("conflicting writes stored on this host", stored=stored, **_fields(writes)))
+            log.error(event("unflushed writes stored on this host", stored=stored, **_fields(writes)))
 
 
 def _write_local(disk: Disk, folder: Path, writes: Unflushed) -> Path:

@@ -229,7 +229,7 @@ class Writer:
 
         Raises FileTooLarge, or Unavailable if the buffer stays full; a write of up to 8 MiB then has no effect. A loss
         during the wait for buffer space is raised too, and counts as reported to the handle, since these bytes would
-        follow the lost ones. `handle` and the caller's `uid` are None for the kernel's write-back.
+        follow the lost ones. `handle` is None for the kernel's write-back. `uid` is the writer's, if known.
         """
         view = memoryview(data)
         losses = self.file.losses

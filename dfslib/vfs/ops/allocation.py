@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -61,12 +60,11 @@ class Allocation:
         if mode == _KEEP_SIZE:
             return
         if mode & (_PUNCH_HOLE | _ZERO_RANGE):
-            await self._change(file.ino, lambda held: wire.Punch(file.ino, offset, offset + length, held))
+            await self._change(caller, file.ino, wire.Punch(file.ino, offset, offset + length))
         if not mode & _KEEP_SIZE:
             await self._files.states.refresh(file)
             if file.attr.size < offset + length:
-                size = offset + length
-                await self._change(file.ino, lambda held: wire.SetAttr(file.ino, size=size, generation=held, grow=True))
+                await self._change(caller, file.ino, wire.SetAttr(file.ino, size=offset + length, grow=True))
 
     async def _require_space(self, file: File, offset: int, length: int) -> None:
         """Count the file's stored bytes as lying in the range as far as possible, so nothing that fits is refused."""
@@ -87,12 +85,12 @@ class Allocation:
         await self._files.states.refresh(file)
         if file.attr.unprivileged_mode == file.attr.mode or has_capability(caller, Capability.FSETID):
             return
-        await self._change(file.ino, lambda held: wire.SetAttr(file.ino, kill_privileges=True, generation=held))
+        await self._change(caller, file.ino, wire.SetAttr(file.ino, kill_privileges=True))
         self._kernel.drop_attributes(file.ino)
 
-    async def _change(self, ino: InodeId, make: Callable[[int], wire.Operation]) -> None:
+    async def _change(self, caller: Caller, ino: InodeId, request: wire.Punch | wire.SetAttr | wire.CopyRange) -> None:
         epoch = self._leases.epoch
-        answer = await self._files.change(ino, make)
+        answer = await self._files.change(ino, lambda held: replace(request, generation=held, caller_uid=caller.uid))
         self._files.states.changed_here(answer.attr, epoch)
 
     async def seek(self, number: Handle, offset: int, whence: int) -> int:
@@ -172,14 +170,15 @@ class Allocation:
             if target_offset + available > FILE_SIZE_MAX:
                 raise FileTooLarge
             await self._kill_privileges(caller, destination)
-            if await self._copy(wire.CopyRange(origin.ino, source_offset, ino, target_offset, available, whole=True)):
+            request = wire.CopyRange(origin.ino, source_offset, ino, target_offset, available, whole=True)
+            if await self._copy(caller, request):
                 destination.committed_unsynced()  # the blocks of the source may be in the datanodes' memory only
                 return available
 
-    async def _copy(self, request: wire.CopyRange) -> bool:
+    async def _copy(self, caller: Caller, request: wire.CopyRange) -> bool:
         """Send the copy. Return False, with nothing copied, if another client has truncated the source."""
         try:
-            await self._change(request.target, lambda held: replace(request, generation=held))
+            await self._change(caller, request.target, request)
         except ConditionFailed:
             self._files.states.content_changed(request.source)
             return False

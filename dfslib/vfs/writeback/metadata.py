@@ -23,7 +23,7 @@ from dfslib.vfs.cache.dentries import Dentries, Name
 from dfslib.vfs.cache.inodes import InodeCache
 from dfslib.vfs.writeback.exclusive_leases import ExclusiveLeases
 from dfslib.vfs.writeback.leased_keys import LeasedKeys, NotLeased
-from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, Opens, OperationQueue, Uploads
+from dfslib.vfs.writeback.operation_queue import UNFLUSHED_MAX, Opens, OperationQueue, Rescue, Uploads
 from dfslib.vfs.writeback.quota_shares import QuotaShares
 from dfslib.vfs.writeback.small_files import SmallFiles
 from dfslib.wire import session as wire
@@ -56,13 +56,14 @@ class MetadataWriteback:
         forget: Callable[[InodeId], object],
         names: Dentries,
         mount: str,
+        rescue: Rescue,
     ) -> None:
         self._session = session
         self._clock = clock
         self._unclaimed = opens.unclaimed
         self._keys = LeasedKeys(UNFLUSHED_MAX)
         self._contents = SmallFiles()
-        self._steps = OperationQueue(session, tasks, uploads, opens, names, mount)
+        self._steps = OperationQueue(session, tasks, uploads, opens, names, mount, rescue)
         self._directories = ExclusiveLeases(session, clock, tasks, self._keys, self._steps, forget)
         self.quotas: Final = QuotaShares()
         self.unflushed: Final = self._steps.growth

@@ -42,6 +42,12 @@ _LAST_MAX: Final = 8 * UNFLUSHED_MAX
 """More inodes than a full queue can touch."""
 
 
+QueuedWrite = tuple[Attr, str, list[tuple[int, Buffer]]]
+"""A file, its path, and bytes with their offsets."""
+Rescue = Callable[[list[QueuedWrite], DfsError], None]
+"""Receives the writes that a replay could store nowhere in the cluster, and the reason."""
+
+
 class Uploads(Protocol):
     def uploaded(
         self, steps: list[wire.Step], files: Mapping[InodeId, Attr]
@@ -76,8 +82,10 @@ class OperationQueue:
     """The unflushed operations, as `wire.Step`. Implements `replay.Channel`. `mount` is the mount's name."""
 
     def __init__(
-        self, session: SessionClient, tasks: Tasks, uploads: Uploads, opens: Opens, names: Dentries, mount: str
-    ) -> None:
+        self, session: SessionClient, tasks: Tasks, uploads: Uploads, opens: Opens, names: Dentries, mount: str,
+        rescue: Rescue,
+    ) -> None:  # fmt: skip
+        self._rescue = rescue
         self._opens = opens
         self._uploads = uploads
         self._may_upload = True
@@ -196,7 +204,7 @@ class OperationQueue:
                 if ino not in self._paths:
                     self._paths[ino] = self._names.path_to(ino)
 
-    def unflushed_writes(self) -> Iterator[tuple[Attr, str, list[tuple[int, Buffer]]]]:
+    def unflushed_writes(self) -> Iterator[QueuedWrite]:
         """Yield the file, its path and the bytes with their offsets for each write that no truncation follows."""
         self.note_paths()
         files = _attrs(self._steps, wire.Write)
@@ -313,6 +321,7 @@ class OperationQueue:
         self._session.force_reconnect()
         written, created = _attrs(self._steps, wire.Write, wire.SetAttr), _attrs(self._steps, wire.Create)
         replay = Replay(self, self._mount, self._paths, written, created, self._note_error)
+        writes = list(self.unflushed_writes())
         try:
             for left in reversed(range(len(self._steps))):
                 step = self._steps[0].step
@@ -323,6 +332,8 @@ class OperationQueue:
                 except DfsError as error:
                     self._lose(step, error)
                 if not left:  # callers wait only while there are steps
+                    if self._loss is not None:
+                        self._rescue([one for one in writes if one[0].ino in self._broken], self._loss)
                     await replay.finish()
                     await self.report_lost()
                 self._remove_first(1)
