@@ -8,7 +8,7 @@ import sys
 from dfslib.cli.arguments import nonempty
 from dfslib.cli.command import Command
 from dfslib.cli.invocation import Invocation, UsageError
-from dfslib.cli.user_login import input_lines, read_secret
+from dfslib.cli.user_login import input_lines, keep_device, known_device, read_secret
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
@@ -29,7 +29,9 @@ def _run(args: argparse.Namespace, invocation: Invocation) -> None:
         user = invocation.namenode.set_password(args.link, password)
     else:
         user = args.user or _own_name(invocation)
-        invocation.namenode.change_password(user, *_read_passwords(with_old=True))
+        old, new = _read_passwords(with_old=True)
+        device = invocation.namenode.change_password(user, old, new, device=known_device(user, invocation))
+        keep_device(user, device, invocation)
     if not invocation.quiet:
         invocation.line(f"the password of {user} is set, and other logins have ended")
 

@@ -58,8 +58,30 @@ def with_password(user: str, invocation: Invocation) -> UserLogin:
 
     if not (password := read_secret("Password: ")):
         raise UsageError("no password was given: use the prompt or standard input")
-    made = invocation.namenode.log_in(user, password, name=token_name())
+    made = invocation.namenode.log_in(user, password, name=token_name(), device=known_device(user, invocation))
+    keep_device(user, made.device, invocation)
     return _described(made.token, made)
+
+
+def known_device(user: str, invocation: Invocation) -> str:
+    """Return the proof that the user has logged in here before, or "". With it, strangers cannot block a login."""
+    from dfslib.runtime import logins
+
+    try:
+        return logins.find_device(invocation.namenode.transport.urls[0], user)
+    except OSError as error:
+        invocation.write_error(f"dfs: cannot read {error.filename}: {error.strerror}")
+        return ""
+
+
+def keep_device(user: str, proof: str, invocation: Invocation) -> None:
+    """Store the proof for `known_device`. A failure is only a warning, because the password has been accepted."""
+    from dfslib.runtime import logins
+
+    try:
+        logins.store_device(invocation.namenode.transport.urls, user, proof)
+    except OSError as error:
+        invocation.write_error(f"dfs: cannot remember this device for later logins: {error.strerror}")
 
 
 def in_browser(invocation: Invocation) -> UserLogin:

@@ -34,6 +34,7 @@ from dfslib.client.results import (
     MemberInfo,
     MountInfo,
     NamenodeInfo,
+    NewLogin,
     NewS3Key,
     NewShare,
     NewToken,
@@ -344,17 +345,25 @@ class Administration:
         """Describe this client's token and its user, or say why the token is not valid."""
         return self.transport.call(admin_request("GET", routes.LOGIN), LoginInfo)
 
-    def log_in(self, user: str, password: str, *, name: str = "") -> NewToken:
-        """Return a login of 30 days with this `name`. Pass its `token` to a new client. Raises PermissionError."""
-        return self.transport.call(_post(routes.LOGIN_PASSWORD, user=user, password=password, name=name), NewToken)
+    def log_in(self, user: str, password: str, *, name: str = "", device: str = "") -> NewLogin:
+        """Return a login of 30 days with this `name`. Pass its `token` to a new client. Raises PermissionError.
+
+        With the `device` of an earlier login, others' wrong guesses cannot block this one.
+        """
+        request = _post(routes.LOGIN_PASSWORD, user=user, password=password, name=name, device=device)
+        return self.transport.call(request, NewLogin)
 
     def log_out(self) -> None:
         """End the login that this client uses. A token that is not a login stays valid."""
         self.transport.send(admin_request("DELETE", routes.LOGIN))
 
-    def change_password(self, user: str, old_password: str, password: str) -> None:
-        """Replace a user's password. The user's logins end, except this client's. Raises PermissionError."""
-        self.transport.send(_post(routes.LOGIN_NEW_PASSWORD, user=user, old_password=old_password, password=password))
+    def change_password(self, user: str, old_password: str, password: str, *, device: str = "") -> str:
+        """Replace a user's password. The user's logins end, except this client's. Raises PermissionError.
+
+        `device` is as in `log_in`. Returns the one that replaces it.
+        """
+        fields = {"user": user, "old_password": old_password, "password": password, "device": device}
+        return self.transport.call(_post(routes.LOGIN_NEW_PASSWORD, **fields), str, "device")
 
     def set_password(self, link: str, password: str) -> str:
         """Set a password with the one-time link of a user, and return the user's name. Raises PermissionError."""

@@ -616,6 +616,12 @@ class NewToken(TokenInfo, frozen=True, kw_only=True):
         return f"NewToken({self.id})"
 
 
+class NewLogin(NewToken, frozen=True, kw_only=True):
+    """A user's new login. Pass `device` to later logins, so that others' wrong guesses cannot block them."""
+
+    device: str
+
+
 class NewS3Key(TokenInfo, frozen=True, kw_only=True):
     """A newly created S3 key. `secret_key` cannot be retrieved again."""
 

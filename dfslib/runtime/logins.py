@@ -87,19 +87,42 @@ def find(url: str) -> Login | None:
 
 def store(urls: Sequence[str], login: Login) -> None:
     """Store a login for each of these addresses. Raises OSError."""
-    import tempfile  # every command imports this module, and few store a login
-
     kind = "user" if login.is_of_user else "admin" if login.is_admin else "limited"
     for url in urls:
-        fd, temporary = tempfile.mkstemp(dir=make_folder(), prefix=".new-")  # mode 0600
-        try:
-            with os.fdopen(fd, "w") as file:
-                file.write(f"{login.token}\n{kind}\n")
-                file.flush()
-                os.fsync(fd)
-            Path(temporary).replace(file_of(url))
-        finally:
-            Path(temporary).unlink(missing_ok=True)
+        _write(file_of(url), f"{login.token}\n{kind}\n")
+
+
+def find_device(url: str, user: str) -> str:
+    """Return the device proof from a user's last login with a password, or "". Raises OSError."""
+    found = _read(_device_file(url, user))
+    return "" if found is None else found[1].token
+
+
+def store_device(urls: Sequence[str], user: str, proof: str) -> None:
+    """Store a device proof, which outlives the login and grants nothing but password attempts. Raises OSError."""
+    for url in urls:
+        _write(_device_file(url, user), f"{proof}\n")
+
+
+def _device_file(url: str, user: str) -> Path:
+    from hashlib import sha256  # as in `_write`
+
+    key = f"{_file_name(url)} {user.strip().lower()}".encode(errors="replace")
+    return _own_folder() / f"device-{sha256(key).hexdigest()[:32]}"
+
+
+def _write(path: Path, text: str) -> None:
+    import tempfile  # every command imports this module, and few store a login
+
+    fd, temporary = tempfile.mkstemp(dir=make_folder(), prefix=".new-")  # mode 0600
+    try:
+        with os.fdopen(fd, "w") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(fd)
+        Path(temporary).replace(path)
+    finally:
+        Path(temporary).unlink(missing_ok=True)
 
 
 def remove(url: str) -> bool:
@@ -128,7 +151,7 @@ def as_typed(urls: Sequence[str]) -> str:
 
 def token_name() -> str:
     """Return `user@host`, which names the tokens that are created for this user."""
-    import socket  # as in `store`
+    import socket  # as in `_write`
     from getpass import getuser
 
     try:

@@ -22,7 +22,7 @@ from dfslib.wire.members import MembersBody
 from dfslib.wire.mounts import MountsBody
 from dfslib.wire.projects import ProjectBody, ProjectsBody
 from dfslib.wire.shares import NewShareBody, ReceivedFileBody, SharesBody
-from dfslib.wire.tokens import LoginBody, NewS3KeyBody, NewTokenBody, TokensBody
+from dfslib.wire.tokens import LoginBody, NewLoginBody, NewS3KeyBody, NewTokenBody, TokensBody
 from dfslib.wire.traffic import TrafficBody
 from dfslib.wire.versions import Role
 
@@ -714,7 +714,7 @@ ENDPOINTS: Final = (
         "POST",
         routes.LOGIN_PASSWORD,
         "Log in with a name and password",
-        NewTokenBody,
+        NewLoginBody,
         ("page",),
         body=logins.PasswordLogin(user="ann", password="PASSWORD"),
         statuses=(201, 204),
@@ -724,7 +724,7 @@ ENDPOINTS: Final = (
         "POST",
         routes.LOGIN_NEW_PASSWORD,
         "Set a password, with a link or the old password. The user's other logins end",
-        logins.UserNameBody,
+        logins.PasswordSetBody,
         ("page",),
         body=logins.NewPassword(password="NEW PASSWORD", user="ann", old_password="PASSWORD"),
     ),
@@ -743,7 +743,7 @@ ENDPOINTS: Final = (
         "POST",
         routes.LOGIN_OIDC,
         "Finish a login at the OIDC provider",
-        NewTokenBody,
+        NewLoginBody,
         ("page",),
         body=logins.OidcLogin(code="CODE", verifier="VERIFIER"),
         statuses=(201, 204),

@@ -18,10 +18,11 @@ class LoginWish(_Secret, frozen=True, kw_only=True):
 
 
 class PasswordLogin(LoginWish, frozen=True, kw_only=True):
-    """Log in with a user's name and password."""
+    """Log in with a user's name and password. With the `device` of an earlier login, guesses cannot block it."""
 
     user: str
     password: str
+    device: str = ""
 
 
 class LinkRequest(_Secret, frozen=True, kw_only=True):
@@ -31,18 +32,28 @@ class LinkRequest(_Secret, frozen=True, kw_only=True):
 
 
 class NewPassword(_Secret, frozen=True, kw_only=True):
-    """Set a password, with either the secret of a `link`, or the `user` and the `old_password`."""
+    """Set a password, with either the secret of a `link`, or the `user` and the `old_password`.
+
+    `device` is as in a login.
+    """
 
     password: str
     link: str = ""
     user: str = ""
     old_password: str = ""
+    device: str = ""
 
 
 class UserNameBody(msgspec.Struct, frozen=True):
-    """The user that a link or a new password is for."""
+    """The user that a link is for."""
 
     user: str
+
+
+class PasswordSetBody(UserNameBody, frozen=True):
+    """The user that a new password is for, and the `device` to send with later logins."""
+
+    device: str
 
 
 class OidcStartBody(msgspec.Struct, frozen=True):

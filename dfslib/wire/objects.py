@@ -47,7 +47,7 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
     A WebDAV client has a `token` instead, which the namenode verifies. It is empty if the client has sent none.
     `is_exposed` says that the gateway listens on more than loopback. With a `user`, `token` is that user's password,
     and wrong ones count against the client's `address`. Versions and the audit log record that too. S3 leaves it out of
-    reads, so that those of many hosts can share a batch.
+    reads, so that those of many hosts can share a batch. `fingerprint` distinguishes clients that share an address.
 
     `action` is that of the S3 request, which a bucket's policy must not deny for the name in the call.
     """
@@ -60,6 +60,7 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
     action: Action | None = None
     secret_tag: bytes = b""
     """That of the cached `SigningKey` that was used, if any. The call fails if the key has another secret now."""
+    fingerprint: str = ""
 
     def __repr__(self) -> str:
         return f"<caller {self.key}>"  # keeps the token out of logs and tracebacks

@@ -34,6 +34,12 @@ class NewTokenBody(TokenBody, frozen=True):
     token: str
 
 
+class NewLoginBody(NewTokenBody, frozen=True):
+    """A user's new login. `device` is to be sent with later logins, and is empty if the user has no password."""
+
+    device: str
+
+
 class NewS3KeyBody(TokenBody, frozen=True):
     """A newly created S3 key. `secret_key` is returned only this once."""
 

@@ -11,6 +11,7 @@ from aiohttp import web
 from dfslib.errors import DfsError
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav import contents, locks, names, properties
+from dfslib.gateway.webdav.fingerprints import offer_cookie
 from dfslib.gateway.webdav.request import Refusal, Request, status_of
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.server_urls import is_loopback
@@ -104,4 +105,7 @@ def _failure(http: web.Request, error: Exception) -> web.Response:
         log.info(line)
     headers = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Type-Options": "nosniff"}
     body = f"{message}\n".encode("utf-8", "replace")
-    return web.Response(status=status, headers=headers | _ERROR_HEADERS.get(status, {}), body=body)
+    response = web.Response(status=status, headers=headers | _ERROR_HEADERS.get(status, {}), body=body)
+    if status == 401:
+        offer_cookie(http, response)
+    return response

@@ -14,6 +14,7 @@ from aiohttp import web
 from dfslib import errors
 from dfslib.errors import DfsError, InvalidArgument
 from dfslib.gateway.webdav import documents
+from dfslib.gateway.webdav.fingerprints import fingerprint_of
 from dfslib.model import clamped_time
 from dfslib.security.tokens import is_token
 from dfslib.transfer.body import StalledBody, pieces
@@ -154,7 +155,9 @@ def _caller(http: web.Request, *, is_exposed: bool) -> Caller:
     kind, _, value = http.headers.get("Authorization", "").partition(" ")
     name, secret = _basic(value) if kind.lower() == "basic" else ("", value.strip() if kind.lower() == "bearer" else "")
     if name and secret and not is_token(secret) and len(name) + len(secret) <= _CREDENTIALS_MAX:
-        return Caller(token=secret, is_exposed=is_exposed, user=name, address=http.remote or "")
+        return Caller(
+            token=secret, is_exposed=is_exposed, user=name, address=http.remote or "", fingerprint=fingerprint_of(http)
+        )
     return Caller(token=secret if secret.isascii() else "", is_exposed=is_exposed, address=http.remote or "")
 
 

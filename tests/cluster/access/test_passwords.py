@@ -82,18 +82,28 @@ def test_refusals_do_not_show_which_users_exist(cluster, admin):
     assert {(answer.status, answer.body) for answer in answers} == {(401, answers[0].body)}
 
 
-def test_guesses_are_limited_but_a_known_browser_gets_in(cluster, admin, dav):
+def test_guesses_are_limited_but_known_clients_get_in(cluster, admin, dav):
     name, browser = add_person(admin), {"User-Agent": "Mozilla/5.0"}
     first = post(cluster.url, "password", browser, user=name, password=PASSWORD, cookie=True)
     assert (first.status, first.body) == (204, b"")
     device = first.headers["set-cookie"].partition(";")[0]
     assert call(dav, "PROPFIND", "/", Depth="0", **basic(name)).status == 207
+    cookie = call(dav, "PROPFIND", "/").headers["set-cookie"].partition(";")[0]
+    assert call(dav, "PROPFIND", "/", Depth="0", Cookie=cookie, **basic(name)).status == 207
+    assert ask(cluster.url, "login", "--user", name, input=PASSWORD.encode()).returncode == 0
+    assert ask(cluster.url, "logout").returncode == 0
     with ThreadPoolExecutor(14) as pool:
         answers = list(pool.map(lambda guess: post(cluster.url, "password", user=name, password=str(guess)), range(14)))
     assert sorted(answer.status for answer in answers) == [401] * 10 + [429] * 4
-    assert call(dav, "PROPFIND", "/", Depth="0", **basic(name)).status == 429
+    for stranger in ({"User_Agent": "other"}, {"X_Forwarded_For": "192.0.2.9"}, {"Cookie": f"{cookie}0"}):
+        assert call(dav, "PROPFIND", "/", Depth="0", **stranger, **basic(name)).status == 429
+    for known in ({}, {"Cookie": cookie, "User_Agent": "upgraded"}):
+        assert call(dav, "PROPFIND", "/", Depth="0", **known, **basic(name)).status == 207
     assert post(cluster.url, "password", {"Cookie": f"{device}0"}, user=name, password=PASSWORD).status == 429
     assert post(cluster.url, "password", {"Cookie": device}, user=name, password=PASSWORD).status == 201
+    assert ask(cluster.url, "login", "--user", name.upper(), input=PASSWORD.encode()).returncode == 0
+    assert ask(cluster.url, "passwd", input=f"{PASSWORD}\n{OTHER}\n".encode()).returncode == 0
+    assert ask(cluster.url, "login", "--user", name, input=OTHER.encode()).returncode == 0
 
 
 def test_new_password_ends_other_logins_and_keeps_tokens(cluster, admin, dav):
@@ -124,6 +134,26 @@ def test_webdav_applies_the_rights_of_the_user(admin, dav):
     assert call(dav, "HEAD", path, **basic(name)).status == 401
     admin.enable_user(name)
     assert call(dav, "HEAD", path, **basic(name)).status == 200
+
+
+def test_directories_above_the_home_do_not_show_other_users(cluster, admin, dav):
+    name = add_person(admin)
+    with logged_in(cluster.url, name) as dfs:
+        token = bearer(dfs.create_token().token)
+
+        def seen():
+            return [
+                [dfs.stat(path) for path in ("/", "/home", f"/home/{name}/..")],
+                call(cluster.url, "GET", "/fs/", **token).body,
+                call(cluster.url, "POST", "/fs/home?op=mkdir&parents=true", b"", **token).body,
+                [call(dav, "PROPFIND", path, Depth="1", **basic(name)).body for path in ("/", "/home/")],
+            ]
+
+        before = seen()
+        admin.add_user(new_name())
+        admin.mkdir(f"/{new_name()}")
+        assert seen() == before
+        assert dfs.stat("/home").nlink == 3
 
 
 def test_member_manages_only_own_tokens(cluster, admin):

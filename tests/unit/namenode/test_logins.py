@@ -122,6 +122,25 @@ def test_many_addresses_share_the_limit_of_a_name_but_spare_a_remembered_client(
     run(test)
 
 
+def test_known_webdav_client_has_its_own_limit_behind_a_shared_address(run):
+    async def test(world):
+        own, second = RIGHT._replace(fingerprint="own"), RIGHT._replace(fingerprint="second")
+        for attempt in (own, second, own):
+            await world.passwords.check(attempt)
+        assert world.hasher.checks == 1
+        guesses = [RIGHT._replace(password=str(guess), fingerprint=str(guess)) for guess in range(12)]
+        assert await world.outcomes(guesses) == [NoToken] * 10 + [LimitReached] * 2
+        assert await world.outcomes([own, second]) == [users.UserRecord] * 2
+        assert await world.outcomes([RIGHT._replace(fingerprint="stranger")]) == [LimitReached]
+        guesses = [own._replace(password=str(guess)) for guess in range(12)]
+        assert await world.outcomes(guesses) == [NoToken] * 10 + [LimitReached] * 2
+        assert await world.outcomes([own, second]) == [LimitReached, users.UserRecord]
+        await world.passwords.set_by_link(await world.link(), f"new {PASSWORD}")
+        assert await world.outcomes([second]) == [LimitReached]
+
+    run(test)
+
+
 def test_one_address_cannot_try_all_names():
     guesses = Guesses(lambda: 0.0)
     for number in range(60):

@@ -34,7 +34,7 @@ from dfslib.tree.users import UserRecord, find_user_by_name, scan_users
 from dfslib.wire import logins as wire
 from dfslib.wire import routes
 from dfslib.wire.messages import decode
-from dfslib.wire.tokens import LoginBody, NewTokenBody
+from dfslib.wire.tokens import LoginBody, NewLoginBody
 
 if TYPE_CHECKING:
     from dfslib.namenode.access.logins.provider import Provider
@@ -93,7 +93,7 @@ class LoginRoutes:
 
     async def with_password(self, request: web.Request) -> web.Response:
         asked = await _wish(request, wire.PasswordLogin)
-        user = await self._passwords.check(_attempt(request, asked.user, asked.password))
+        user = await self._passwords.check(_attempt(request, asked.user, asked.password, asked.device))
         return await self._log_in(request, asked, "password", lambda txn: still(txn, user))
 
     async def start_oidc(self, _: web.Request) -> web.Response:
@@ -128,11 +128,12 @@ class LoginRoutes:
         """Start a login for the user that `find` returns in the same transaction."""
         ttl_s = records.BROWSER_TTL_S if wish.cookie else records.COMMAND_TTL_S
 
-        def start(txn: Txn) -> tuple[UserRecord, NewTokenBody]:
+        def start(txn: Txn) -> tuple[UserRecord, NewLoginBody]:
             user = find(txn)
             text, token = records.unused_token(txn, self._chance)
             login = records.start_login(txn, user, token, wish.name, ttl_s, self._clock.wall_ns() // 10**9)
-            return user, NewTokenBody(token=text, **asdict(token_body(txn, login)))
+            device = device_proof(user) if user.password_hash else ""
+            return user, NewLoginBody(token=text, device=device, **asdict(token_body(txn, login)))
 
         user, body = await self._engine.transact(partial(change_tree, start))  # a new user gets a home directory
         _audit(request, "login", user, method=method, token=body.id, role=user.role)
@@ -163,10 +164,11 @@ class LoginRoutes:
             user = await self._passwords.set_by_link(asked.link, asked.password)
         else:
             own = self._clients.record_of(shown_token(request))
-            old = _attempt(request, asked.user, asked.old_password)
+            old = _attempt(request, asked.user, asked.old_password, asked.device)
             user = await self._passwords.change(old, asked.password, "" if own is None else own.id)
         _audit(request, "password set", user, method="link" if asked.link else "password")
-        return _with_device(request, answer_json(wire.UserNameBody(user.name), headers=_NO_STORE), user)
+        body = wire.PasswordSetBody(user.name, device_proof(user))
+        return _with_device(request, answer_json(body, headers=_NO_STORE), user)
 
     async def approve(self, request: web.Request) -> web.Response:
         asked, who = await _body(request, wire.Approval), principal_of(request)
@@ -208,8 +210,8 @@ async def _wish(request: web.Request, kind: type[W]) -> W:
     return asked
 
 
-def _attempt(request: web.Request, name: str, password: str) -> Attempt:
-    return Attempt(name, password, request.remote or "", cookies.device_in_cookie(request))
+def _attempt(request: web.Request, name: str, password: str, device: str) -> Attempt:
+    return Attempt(name, password, request.remote or "", device or cookies.device_in_cookie(request))
 
 
 def _with_device(request: web.Request, answer: web.Response, user: UserRecord) -> web.Response:

@@ -1,8 +1,9 @@
 """Limits on wrong passwords. They refill with time, so nobody is locked out for longer than the guessing lasts.
 
 A name is counted whether or not its user exists, so a refusal says nothing about it. Anyone can use up the limits of a
-name, and behind a proxy those of every client's address. So a browser that has logged in before gets a device proof,
-and with it a limit of its own, which strangers cannot touch.
+name, and behind a proxy those of every client's address. So a client that has logged in before gets a device proof,
+and with it a limit of its own, which strangers cannot touch. A WebDAV client cannot be asked to store a proof, so the
+namenode remembers its fingerprint instead (passwords.py).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _OF_ADDRESS: Final = (60, 1.0)
 
 
 class Guesser(NamedTuple):
-    """The keys under which an attempt is counted. With a device proof, only `client` is set."""
+    """The keys under which an attempt is counted. For a known device, only `client` is set."""
 
     client: str
     name: str = ""
@@ -39,7 +40,7 @@ class Guesser(NamedTuple):
 
 
 def device_proof(user: UserRecord) -> str:
-    """Return the proof that a browser has known the user's current password. Its key includes the random salt."""
+    """Return the proof that a client has known the user's current password. Its key includes the random salt."""
     return mac(user.password_hash.encode(), "device").hex()
 
 

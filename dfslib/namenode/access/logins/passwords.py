@@ -34,33 +34,44 @@ from dfslib.tree.users import UserRecord
 WRONG: Final = "the name or the password is wrong, or the user is disabled"
 _REMEMBERED_MAX: Final = 20_000
 """Of right and of wrong passwords each. Together they take about 6 MB."""
+_FINGERPRINTS_MAX: Final = 16
+"""Of one user."""
 
 
 class Attempt(NamedTuple):
-    """A name and password as a client has sent them, with its address and its device proof (guesses.py)."""
+    """A name and password as a client has sent them, with its address and its device proof (guesses.py).
+
+    A WebDAV client has a `fingerprint` instead of a proof (gateway/webdav/fingerprints.py).
+    """
 
     name: str
     password: str
     address: str
     device: str = ""
+    fingerprint: str = ""
 
     def __repr__(self) -> str:
         return "<attempt>"  # people type passwords into the field for the name too
 
 
 class _Question(NamedTuple):
-    """An attempt, with the user that it names, the hash that it must match, and the key of its outcome."""
+    """An attempt, with the user that it names, the hash that it must match, and the key of its outcome.
+
+    A WebDAV client that is not known yet has `if_right`: the key of its fingerprint, and of its outcome from then on.
+    """
 
     user: UserRecord | None
     stored: str
     guesser: Guesser
     key: bytes
+    if_right: tuple[bytes, bytes] | None = None
 
 
 class _Recent:
     """A bounded set that forgets the keys that were used least recently."""
 
-    def __init__(self) -> None:
+    def __init__(self, most: int = _REMEMBERED_MAX) -> None:
+        self._most = most
         self._keys: OrderedDict[bytes, None] = OrderedDict()
 
     def has(self, key: bytes) -> bool:
@@ -70,7 +81,7 @@ class _Recent:
 
     def add(self, key: bytes) -> None:
         self._keys[key] = None
-        if len(self._keys) > _REMEMBERED_MAX:
+        if len(self._keys) > self._most:
             self._keys.popitem(last=False)
 
 
@@ -86,6 +97,8 @@ class Passwords:
         self._key = chance.randbytes(32)
         self._right = _Recent()
         self._wrong = _Recent()
+        self._fingerprints: dict[int, _Recent] = {}
+        """By user id, the WebDAV clients that have sent the right password."""
         self._changing: set[int] = set()
         self._running: dict[bytes, asyncio.Task[bool]] = {}
 
@@ -97,7 +110,7 @@ class Passwords:
         task = self._running.get(question.key) or self._start(attempt, question)
         if not await result_of(task) or question.user is None:
             raise NoToken(WRONG)
-        return question.user
+        return self._accepted(question, question.user)
 
     def principal(self, attempt: Attempt) -> Principal | None:
         """Return the rights of a WebDAV client without waiting, or None if `admit` must run first."""
@@ -151,14 +164,32 @@ class Passwords:
         user = users.find_user_by_name(txn, attempt.name)
         stored = "" if user is None or user.is_disabled else user.password_hash
         guesser = guesser_of(attempt.name, attempt.address, user, attempt.device)
-        return _Question(user, stored, guesser, mac(self._key, guesser.client, stored, attempt.password))
+        if_right = None
+        if attempt.fingerprint:
+            fingerprint = mac(self._key, stored, attempt.fingerprint)
+            key = mac(self._key, "known", stored, attempt.password)
+            known = None if user is None else self._fingerprints.get(user.id)
+            if known is not None and known.has(fingerprint):
+                return _Question(user, stored, Guesser(fingerprint.hex()), key)
+            if_right = fingerprint, key
+        return _Question(user, stored, guesser, mac(self._key, guesser.client, stored, attempt.password), if_right)
+
+    def _accepted(self, question: _Question, user: UserRecord) -> UserRecord:
+        """Give a WebDAV client that has sent the right password a limit of its own, and return the user."""
+        if question.if_right is not None:
+            fingerprint, key = question.if_right
+            self._fingerprints.setdefault(user.id, _Recent(_FINGERPRINTS_MAX)).add(fingerprint)
+            self._right.add(key)
+        return user
 
     def _remembered(self, question: _Question) -> UserRecord | None:
         """Return the user if the password is known to be right, or None if it must be hashed."""
         self._guesses.require_left(question.guesser)  # or guesses at the remembered passwords would be unlimited
         if self._wrong.has(question.key):
             raise NoToken(WRONG)
-        return question.user if self._right.has(question.key) else None
+        if question.user is None or not self._right.has(question.key):
+            return None
+        return self._accepted(question, question.user)
 
     def _start(self, attempt: Attempt, question: _Question) -> asyncio.Task[bool]:
         guesser = question.guesser

@@ -65,7 +65,7 @@ class Callers:
         """Return the caller's name and password, or None if it has sent none or the cluster ignores them."""
         if not caller.user or self._clients.is_open_behind_gateway(is_exposed=caller.is_exposed):
             return None
-        return Attempt(caller.user, caller.token or "", caller.address)
+        return Attempt(caller.user, caller.token or "", caller.address, fingerprint=caller.fingerprint)
 
     def principal(self, caller: wire.Caller, call: wire.Call | DavCall) -> Principal:
         """Return the rights with which a call runs. Raises UnknownKey, AccessDenied."""
