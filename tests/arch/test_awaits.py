@@ -31,6 +31,7 @@ EXCEPTIONS = {
     ("dfslib/namenode/blocks/receive.py", "_Upload.write"): "only its request's task uses an upload",
     ("dfslib/namenode/blocks/erasure/decoder.py", "Decoder.run_once"): "only one periodic task calls it",
     ("dfslib/namenode/recovery/restore/lost_blocks.py", "Finder._recover_stripes"): "only one periodic task calls it",
+    ("dfslib/namenode/api/http/history/listing.py", "Listing._deleted_items"): "one request at a time owns a search",
     ("dfslib/namenode/history/space/meter.py", "Meter.advance"): "it holds the meter's lock",
     (
         "dfslib/namenode/replication/group/follower_disks.py",

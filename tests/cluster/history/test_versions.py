@@ -372,6 +372,16 @@ def test_a_restore_names_a_hard_link_whose_file_has_changed(dfs, top):
     assert dfs.undelete(link).may_be_older
 
 
+def test_undelete_of_a_live_directory_names_a_hard_link_whose_file_has_changed(dfs, top):
+    put(dfs, f"{top}/file")
+    dfs.ln(f"{top}/file", link := f"{top}/link")
+    dfs.rm(link)
+    dfs.append(f"{top}/file", b"more")
+    assert dfs.deleted(top).as_json() == {"versions": [], "more": False, "missing": [link]}
+    assert dfs.undelete(top).missing == (link,)
+    assert dfs.undelete(top, to=f"{top}/copy").missing == (f"{top}/copy/link",)
+
+
 def test_a_truncation_is_undone_and_purged_through_any_name(dfs, top):
     for name in ("kept", "purged", "renamed"):
         put(dfs, f"{top}/{name}", b"old")
