@@ -100,6 +100,12 @@ class AccessDenied(DfsError):
     code, errno, http_status = "EACCES", _errno.EACCES, 403
 
 
+class FactsNeeded(DfsError):
+    """A bucket's policy has a condition on the request. The gateway repeats its call with `Caller.facts`."""
+
+    code, errno, http_status = "EFACTS", _errno.EACCES, 403
+
+
 class UnknownKey(AccessDenied):
     """A gateway's client has an unknown, revoked or expired key or token. Unlike NoToken, it ends no session."""
 
@@ -146,6 +152,12 @@ class Stale(DfsError):
     """The name now refers to a different inode, or the session that opened the file has ended."""
 
     code, errno, http_status = "ESTALE", _errno.ESTALE, 410
+
+
+class MalformedPolicy(InvalidArgument):
+    """A bucket policy is not valid, or has something that DFS would not enforce."""
+
+    code = "EPOLICY"
 
 
 class SourceChanged(Stale):

@@ -122,11 +122,15 @@ class UserRole(enum.StrEnum):
 
 
 class User(msgspec.Struct, frozen=True, array_like=True):
-    """The non-root identity that a token acts as. File owners and modes are enforced against it."""
+    """The non-root identity that a token acts as. File owners and modes are enforced against it.
+
+    It has no permission at all on the `closed` directories. They are buckets whose policy confines the user to S3.
+    """
 
     uid: int
     gid: int
     groups: tuple[int, ...] = ()
+    closed: frozenset[InodeId] = frozenset()
 
     @property
     def all_groups(self) -> tuple[int, ...]:

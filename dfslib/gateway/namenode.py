@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from contextvars import ContextVar
 from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from dfslib.errors import DfsError, TokenRefused, Unavailable, UnknownKey
+from dfslib.errors import DfsError, FactsNeeded, TokenRefused, Unavailable, UnknownKey
 from dfslib.gateway.admission import Admission
 from dfslib.peer.blocks.datanodes import Datanodes
 from dfslib.peer.session.client import Call as SessionCall
@@ -15,7 +17,7 @@ from dfslib.peer.session.client import SessionClient
 from dfslib.peer.shortcircuit.reads import LocalBlocks
 from dfslib.runtime.ports import Ports
 from dfslib.runtime.tls import ClientTls
-from dfslib.wire.objects import Call, Caller
+from dfslib.wire.objects import Call, Caller, Facts
 from dfslib.wire.open_modes import Probe
 from dfslib.wire.session import RENEW, ForClient, Node, Recall, Result
 from dfslib.wire.webdav import DavCall
@@ -25,6 +27,8 @@ T = TypeVar("T")
 TIMEOUT_S: Final = 20.0
 """How long a request waits for an absent server. A failover takes seconds, and clients give up after a minute."""
 _LONG_S: Final = 3600.0
+FACTS: Final[ContextVar[Callable[[], Facts]]] = ContextVar("facts")
+"""Collects the facts of the S3 request that this task serves, in case a bucket's policy needs them."""
 
 
 class Listener:
@@ -88,6 +92,9 @@ class Namenode:
             raise Unavailable("the gateway has not been admitted to the cluster: see its log")
         try:
             answer = await (self._ask_long if is_long else self.session.ask)(ForClient(caller, call))
+        except FactsNeeded:
+            assert caller.facts is None
+            return await self.call(replace(caller, facts=FACTS.get()()), call, result, is_long=is_long)
         except TokenRefused as error:  # the key was revoked while its change waited
             raise UnknownKey(error.message) from None
         assert isinstance(answer, result)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dfslib.errors import AccessDenied
-from dfslib.model import Attr, User
+from dfslib.model import INODES_END, Attr, User, is_in_snapshot
 from dfslib.security import acl
 
 READ: Final = 4
@@ -20,6 +20,8 @@ def may(user: User | None, attr: Attr, wanted: int) -> bool:
     """Return whether `user` has all permission bits in `wanted`. None means root, which has all."""
     if user is None:
         return True
+    if user.closed and (attr.ino % INODES_END if is_in_snapshot(attr.ino) else attr.ino) in user.closed:
+        return False
     if user.uid == attr.uid:
         allowed = attr.mode >> 6
     elif attr.acl and attr.mode & 0o070:  # with an empty mask, Linux ignores the ACL

@@ -15,20 +15,22 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import Exists, InvalidArgument
+from dfslib.errors import AccessDenied, Exists, InvalidArgument
 from dfslib.model import ROOT, Attr, FileType, InodeId, User
 from dfslib.tree import keys, object_index, records
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, create
 from dfslib.tree.lookup import is_in_tree, path_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
-from dfslib.wire.bucket_config import NO_CONFIG, BucketConfig
+from dfslib.wire.bucket_config import NO_CONFIG, BucketConfig, PublicAccessBlock
 from dfslib.wire.buckets import is_bucket_name
 
 BUCKETS: Final = b"buckets"
 """The directory in the root whose subdirectories are buckets."""
 KEYS_MAX: Final = 10_000
 """The most links, and the most buckets with settings. Adding one visits all the others in one transaction."""
+ALL_MEMBERS: Final = 0
+"""No user has this id."""
 
 
 class Bucket(NamedTuple):
@@ -40,20 +42,54 @@ class Bucket(NamedTuple):
     is_linked: bool
 
 
+class Grantor(msgspec.Struct, frozen=True, array_like=True):
+    """The client that has opened a bucket to others, who then act with its rights: a member, a uid, or else root."""
+
+    account: int = 0
+    user: User | None = None
+
+
+class BoundPolicy(msgspec.Struct, frozen=True, array_like=True):
+    """What a policy's text meant when it was set: its bucket's name, and the ids of the users and keys that it names.
+
+    The users in `closed_to`, which may hold ALL_MEMBERS, can use the bucket only through S3.
+    """
+
+    bucket: str
+    grantor: Grantor
+    accounts: dict[str, int]
+    keys: dict[str, str]
+    closed_to: tuple[int, ...]
+
+
 class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     """Whether anyone may read the bucket without a key, and its configuration.
 
-    `opened` holds the permission bits that its directory gained when it was made public.
+    `opened` holds the permission bits that its directory gained when it was made public. With a `writer`, anyone may
+    also write it. `bound` is present exactly if `config` has a policy.
     """
 
     is_public: bool = False
     opened: int = 0
     config: BucketConfig = NO_CONFIG
+    bound: BoundPolicy | None = None
+    writer: Grantor | None = None
+
+    @property
+    def blocked(self) -> PublicAccessBlock:
+        return self.config.public_access_block or _NOT_BLOCKED
+
+    def require_public_acls(self) -> None:
+        """Raise AccessDenied if no new public ACL is allowed."""
+        if self.blocked.block_public_acls:
+            raise AccessDenied("the bucket's public access block forbids public ACLs: change it first")
 
 
+_NOT_BLOCKED: Final = PublicAccessBlock()
 _DEFAULTS: Final = BucketSettings()
 _decode_settings: Final = lru_cache(64)(msgspec.msgpack.Decoder(BucketSettings).decode)
 """Cached, because most requests to a bucket read its settings, which may have many rules."""
+_decode_policies: Final = lru_cache(2)(msgspec.msgpack.Decoder(dict[InodeId, tuple[int, ...]]).decode)
 _decode_link: Final = msgspec.msgpack.Decoder(InodeId).decode
 
 
@@ -106,15 +142,16 @@ def owner_below(txn: ReadTxn, directory: Attr) -> User:
     return User(attr.uid, attr.gid)
 
 
-def set_public(txn: Txn, bucket: Bucket, now_ns: int, *, is_public: bool) -> Attr:
+def set_public(txn: Txn, bucket: Bucket, now_ns: int, *, is_public: bool, writer: Grantor | None = None) -> Attr:
     """Make a bucket public and open its directory to all users, or undo both. A linked directory keeps its mode."""
     attr, settings = bucket.attr, get_settings(txn, bucket.attr.ino)
     if is_public:
+        settings.require_public_acls()
         wanted = 0 if bucket.is_linked else 0o005 if attr.acl else 0o055  # with an ACL, the group's bits are its mask
         mode, opened = attr.mode | wanted, settings.opened | (wanted & ~attr.mode)
     else:
         mode, opened = attr.mode & ~settings.opened, 0
-    put_settings(txn, attr.ino, replace(settings, is_public=is_public, opened=opened))
+    put_settings(txn, attr.ino, replace(settings, is_public=is_public, opened=opened, writer=writer))
     return attr if mode == attr.mode else set_attrs(txn, attr.ino, AttrChange(mode=mode), now_ns)
 
 
@@ -154,6 +191,7 @@ def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
     """Store the settings of a bucket's directory. Raises InvalidArgument if too many buckets have settings."""
     key = keys.bucket_settings(ino)
     object_index.set_status(txn, ino, settings.config.versioning)
+    _index_policy(txn, ino, settings.bound)
     if settings == _DEFAULTS:
         txn.delete(key)
         return
@@ -165,7 +203,41 @@ def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
             raise InvalidArgument(f"at most {KEYS_MAX} buckets can be public or have a configuration")
         for old in stale:
             txn.delete(old)
+            _index_policy(txn, InodeId(keys.state_id(old)), None)
     txn.put(key, records.encode(settings))
+
+
+def _index_policy(txn: Txn, ino: InodeId, bound: BoundPolicy | None) -> None:
+    data = txn.get(keys.BUCKET_POLICIES)
+    known = {} if data is None else _decode_policies(data)
+    if known.get(ino) != (None if bound is None else bound.closed_to):
+        changed = {other: known[other] for other in known if other != ino} | ({ino: bound.closed_to} if bound else {})
+        if changed:
+            txn.put(keys.BUCKET_POLICIES, records.encode(changed))
+        else:
+            txn.delete(keys.BUCKET_POLICIES)
+
+
+def has_policy(txn: ReadTxn, name: str) -> bool:
+    """Return whether there is a bucket with this name and a policy. Unless it is linked, this reads no inode."""
+    if (data := txn.get(keys.BUCKET_POLICIES)) is None or not name.isascii():
+        return False
+    if txn.get(keys.bucket_link(name)) is not None:
+        return (bucket := find_bucket(txn, name)) is not None and bucket.attr.ino in _decode_policies(data)
+    parent = _subdirectory(txn, ROOT, BUCKETS)
+    ino = None if parent is None else _subdirectory(txn, parent, name.encode())
+    return ino in _decode_policies(data) and is_bucket_name(name)
+
+
+def closed_to(txn: ReadTxn, account: int) -> frozenset[InodeId]:
+    """Return the directories of the buckets that a member can use only through S3."""
+    data = txn.get(keys.BUCKET_POLICIES)
+    return frozenset() if data is None else _closed_to(data, account)
+
+
+@lru_cache(256)
+def _closed_to(policies: bytes, account: int) -> frozenset[InodeId]:
+    return frozenset(ino for ino, ids in _decode_policies(policies).items() if account in ids or ALL_MEMBERS in ids)
 
 
 def revive(txn: Txn, original: InodeId, copy: InodeId, names: Iterable[str]) -> None:

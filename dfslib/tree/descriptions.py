@@ -22,6 +22,8 @@ from dfslib.wire.undecodable import UNDECODABLE
 OBJECT: Final = b"user.dfs.object"
 """The description, as JSON. A directory that has one was created as a key that ends in a slash."""
 PARTS: Final = b"user.dfs.parts"
+PUBLIC: Final = b"trusted.dfs.public"
+"""`BUCKET/KEY`, if the object has the ACL `public-read` under that name. Only root can write it on a mount."""
 IMPLICIT: Final = b"user.dfs.implicit"
 """Marks a directory that is only a prefix, and so is no object even while it is empty (prefixes.py)."""
 EMPTY_ETAG: Final = md5(usedforsecurity=False).hexdigest()

@@ -11,8 +11,19 @@ from typing import Annotated, Final
 
 import msgspec
 
+from dfslib.errors import InvalidArgument
+
+_CORS_METHODS: Final = ("DELETE", "GET", "HEAD", "POST", "PUT")
 CORS_RULES_MAX: Final = 100
 TAGS_MAX: Final = 50
+_TAG_LENGTHS: Final = (128, 256)
+POLICY_BYTES_MAX: Final = 20 << 10
+"""As in S3. Every statement is evaluated for each request to the bucket."""
+AES256: Final = "AES256"
+NOT_ENCRYPTED: Final = (
+    "DFS does not encrypt objects itself, and the administrator has not declared that the servers' disks are "
+    "encrypted: if they are, set DFS_ENCRYPTED_DISKS=true for the namenodes and gateways, or else ask for no encryption"
+)
 
 
 class CorsRule(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -24,6 +35,20 @@ class CorsRule(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     exposed: list[str] = []
     max_age_s: Annotated[int, msgspec.Meta(ge=0)] | None = None
     id: str | None = None
+
+    def check(self) -> None:
+        """Raise InvalidArgument if the rule is not valid."""
+        if not self.origins or not self.methods or not set(self.methods) <= set(_CORS_METHODS):
+            raise InvalidArgument(f"a CORS rule needs an origin, and methods from {', '.join(_CORS_METHODS)}")
+        texts = self.origins + self.headers + self.exposed
+        if not all(text.isascii() and text.isprintable() and text.count("*") <= 1 for text in texts):
+            raise InvalidArgument("origins and header names must be ASCII, with at most one *")
+
+
+def check_tags(tags: dict[str, str]) -> None:
+    """Raise InvalidArgument if the key or the value of a tag is too long."""
+    if not all(0 < len(key) <= _TAG_LENGTHS[0] and len(value) <= _TAG_LENGTHS[1] for key, value in tags.items()):
+        raise InvalidArgument("a tag's key must have 1 to {} characters, and its value up to {}".format(*_TAG_LENGTHS))
 
 
 class PublicAccessBlock(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -39,6 +39,8 @@ Etag = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}(-[0-9]{1,5})?\Z")]
 Digest = Annotated[str, msgspec.Meta(pattern=r"\A[A-Za-z0-9+/=]{0,44}(-[0-9]{1,5})?\Z")]
 """A checksum in base 64. One that was computed from the checksums of parts ends in their number."""
 Algorithm = Annotated[str, msgspec.Meta(pattern=r"\A(|CRC32|CRC32C|CRC64NVME|SHA1|SHA256)\Z")]
+Facts = tuple[tuple[str, str], ...]
+"""The condition keys of an S3 request that only its gateway knows, with their values."""
 
 
 class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -61,6 +63,8 @@ class Caller(msgspec.Struct, frozen=True, array_like=True, gc=False):
     secret_tag: bytes = b""
     """That of the cached `SigningKey` that was used, if any. The call fails if the key has another secret now."""
     fingerprint: str = ""
+    facts: Facts | None = None
+    """They are sent only after FactsNeeded, so that no other request pays for them."""
 
     def __repr__(self) -> str:
         return f"<caller {self.key}>"  # keeps the token out of logs and tracebacks
@@ -284,6 +288,7 @@ class Find(msgspec.Struct, frozen=True, array_like=True, tag=12):
     end: Offset = 0
     with_parts: bool = False
     with_marker: bool = False
+    with_acl: bool = False
 
 
 class FindMany(msgspec.Struct, frozen=True, array_like=True, tag=17):
@@ -412,6 +417,21 @@ class SetTags(msgspec.Struct, frozen=True, array_like=True, tag=25):
     tags: dict[str, str]
 
 
+class BucketAcl(enum.StrEnum):
+    """A canned ACL of a bucket."""
+
+    PRIVATE = "private"
+    PUBLIC_READ = "public-read"
+    PUBLIC_READ_WRITE = "public-read-write"
+
+
+class SetBucketAcl(msgspec.Struct, frozen=True, array_like=True, tag=39):
+    """Returns `Written`."""
+
+    name: Name
+    acl: BucketAcl
+
+
 class SetAcl(msgspec.Struct, frozen=True, array_like=True, tag=19):
     """Returns `Written`."""
 
@@ -461,12 +481,19 @@ class Abort(msgspec.Struct, frozen=True, array_like=True, tag=30):
 
 
 Check = GetSigningKey | VerifyV2 | GetCors
-Read = ListBuckets | FindBucket | Find | ListKeys | ListVersions | Prepare | ListParts | ListUploads | GetConfig
+Read = FindBucket | Find | ListKeys | ListVersions | Prepare | ListParts | ListUploads | GetConfig
 Change = (
     CreateBucket | DeleteBucket | Configure | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
-    | Abort | SetAcl
+    | Abort | SetAcl | SetBucketAcl
 )  # fmt: skip
-Call = Check | Read | Change | FindMany | Pin
+Call = Check | ListBuckets | Read | Change | FindMany | Pin
+Named = Read | Change
+"""The calls that have a `name`."""
+
+
+def source_of(call: object) -> Name | None:
+    """Return the object that a call copies, if any."""
+    return call.source.source if isinstance(call, Put | PutPart) and isinstance(call.source, Copied) else None
 
 
 # Results. Their tags continue those of answers.py.
@@ -487,6 +514,9 @@ class FoundBucket(msgspec.Struct, frozen=True, array_like=True, tag=31):
     name: str
     created_ns: int
     is_public: bool = False
+    is_writable: bool = False
+    has_public_policy: bool = False
+    blocks_public_acls: bool = False
 
 
 class Configured(msgspec.Struct, frozen=True, array_like=True, tag=50):
@@ -517,6 +547,8 @@ class Found(msgspec.Struct, frozen=True, array_like=True, tag=33):
     parts: PartList | None = None
     version_id: str = ""
     is_marker: bool = False
+    is_public: bool = False
+    """Whether its ACL lets anyone read it. It is set only `with_acl`."""
 
     @property
     def size(self) -> int:

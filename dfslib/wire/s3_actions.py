@@ -1,8 +1,10 @@
-"""The names of S3's actions, as bucket policies spell them. Each request to a gateway has one."""
+"""The names of S3's actions and condition keys, as bucket policies spell them. Each request has one action."""
 
 from __future__ import annotations
 
 import enum
+from itertools import takewhile
+from typing import Final
 
 
 class Action(enum.StrEnum):
@@ -59,3 +61,21 @@ class Action(enum.StrEnum):
     PUT_LIFECYCLE_CONFIGURATION = "s3:PutLifecycleConfiguration"
     GET_ENCRYPTION_CONFIGURATION = "s3:GetEncryptionConfiguration"
     PUT_ENCRYPTION_CONFIGURATION = "s3:PutEncryptionConfiguration"
+
+
+OBJECT_ACTIONS: Final = frozenset(takewhile(lambda action: action is not Action.CREATE_BUCKET, Action))
+OF_VERSION: Final = {
+    Action(action.replace("ObjectVersion", "Object")): action for action in Action if "ObjectVersion" in action
+}
+"""The action that takes the place of another if the request has a version id."""
+
+SOURCE_IP: Final = "aws:sourceip"
+SECURE_TRANSPORT: Final = "aws:securetransport"
+HEADER_FACTS: Final = {"aws:referer": "Referer", "aws:useragent": "User-Agent"} | {
+    f"s3:x-amz-{name}": f"x-amz-{name}"
+    for name in (
+        "acl", "content-sha256", "copy-source", "metadata-directive", "storage-class", "server-side-encryption",
+        "server-side-encryption-aws-kms-key-id", "server-side-encryption-customer-algorithm",
+    )
+}  # fmt: skip
+"""The condition keys, in lower case, whose values are those of headers."""

@@ -1,4 +1,4 @@
-"""The access control lists that DFS has: private, and public-read in a public bucket."""
+"""The access control lists that DFS has: private, public-read and public-read-write."""
 
 from __future__ import annotations
 
@@ -6,22 +6,22 @@ from typing import Final
 
 from aiohttp import web
 
-from dfslib.errors import AccessDenied
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import documents
 from dfslib.gateway.s3.bodies import read_bytes
-from dfslib.gateway.s3.buckets import find_bucket
+from dfslib.gateway.s3.buckets import BUCKET_ACLS, OWNER_ACLS, find_bucket
 from dfslib.gateway.s3.documents import OWNER, OWNER_ID, Xml, document, element, fields, malformed
 from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import Request
 from dfslib.wire import objects as wire
-from dfslib.wire.objects import Acl
+from dfslib.wire.objects import Acl, BucketAcl
 
 _BYTES_MAX: Final = 64 << 10
 _ALL_USERS: Final = "http://acs.amazonaws.com/groups/global/AllUsers"
-_GRANTS: Final = {
+_GRANTS: Final[dict[frozenset[tuple[str, str]], str]] = {
     frozenset({(OWNER_ID, "FULL_CONTROL")}): Acl.PRIVATE,
     frozenset({(OWNER_ID, "FULL_CONTROL"), (_ALL_USERS, "READ")}): Acl.PUBLIC_READ,
+    frozenset({(OWNER_ID, "FULL_CONTROL"), (_ALL_USERS, "READ"), (_ALL_USERS, "WRITE")}): BucketAcl.PUBLIC_READ_WRITE,
 }
 
 
@@ -33,33 +33,35 @@ async def object_acl(cluster: Cluster, request: Request, canned: str | None = No
     canned = request.headers.get("x-amz-acl", "") if canned is None else canned
     if not canned or canned == Acl.PRIVATE:
         return Acl.PRIVATE if canned else None
-    is_public = (await find_bucket(cluster, request)).is_public
-    if canned != Acl.PUBLIC_READ:  # a `bucket-owner-` ACL
-        return Acl.PRIVATE if is_public else None
-    if not is_public:
-        raise not_implemented("public objects in a private bucket: `dfs s3 bucket public` makes a whole bucket public")
-    return Acl.PUBLIC_READ
+    if canned in (BucketAcl.PUBLIC_READ, BucketAcl.PUBLIC_READ_WRITE):  # in S3, WRITE on an object grants nothing
+        return Acl.PUBLIC_READ
+    if canned not in OWNER_ACLS:
+        raise await _refusal(cluster, request, canned)
+    return Acl.PRIVATE if (await find_bucket(cluster, request)).is_public else None
 
 
-async def get_acl(cluster: Cluster, request: Request) -> web.Response:
-    if not request.caller.key:
-        raise S3Error("AccessDenied", "the request is not signed")
-    is_public = (await find_bucket(cluster, request)).is_public
-    if request.name.key:
-        await cluster.namenode.call(request.caller, wire.Find(request.name), wire.Found)
-        is_public = is_public and await _may_anyone_read(cluster, request.name)
+async def _refusal(cluster: Cluster, request: Request, canned: str) -> S3Error:
+    """Return the error for an ACL that DFS does not have."""
+    if canned == "authenticated-read" and (await find_bucket(cluster, request)).blocks_public_acls:
+        return S3Error("AccessDenied", "the bucket's public access block forbids public ACLs")
+    return not_implemented(f"the ACL {canned!r:.60}: use private, public-read or a bucket policy")
+
+
+async def get_bucket_acl(cluster: Cluster, request: Request) -> web.Response:
+    bucket = await find_bucket(cluster, request)
+    return _described(["READ"] * bucket.is_public + ["WRITE"] * bucket.is_writable)
+
+
+async def get_object_acl(cluster: Cluster, request: Request) -> web.Response:
+    found = await cluster.namenode.call(request.caller, wire.Find(request.name, with_acl=True), wire.Found)
+    return _described(["READ"] * found.is_public)
+
+
+def _described(public: list[str]) -> web.Response:
+    """Return the ACL that gives everyone the permissions `public`."""
     grants = [_grant("CanonicalUser", OWNER, "FULL_CONTROL")]
-    if is_public:
-        grants.append(_grant("Group", fields(URI=_ALL_USERS), "READ"))
+    grants += [_grant("Group", fields(URI=_ALL_USERS), permission) for permission in public]
     return document("AccessControlPolicy", fields(Owner=OWNER), element("AccessControlList", *grants))
-
-
-async def _may_anyone_read(cluster: Cluster, name: wire.Name) -> bool:
-    try:
-        await cluster.namenode.call(wire.Caller(), wire.Find(name), wire.Found)
-    except AccessDenied:
-        return False
-    return True
 
 
 def _grant(kind: str, grantee: Xml, permission: str) -> Xml:
@@ -68,10 +70,9 @@ def _grant(kind: str, grantee: Xml, permission: str) -> Xml:
 
 
 async def put_bucket_acl(cluster: Cluster, request: Request) -> web.Response:
-    """Accept an access control list only if it changes nothing."""
-    is_public = (await find_bucket(cluster, request)).is_public
-    if is_public != (await _requested(request) == Acl.PUBLIC_READ):
-        raise not_implemented("changing a bucket's ACL: use `dfs s3 bucket public`, with `--off` for private")
+    if (acl := BUCKET_ACLS.get(canned := await _requested(request))) is None:
+        raise await _refusal(cluster, request, canned)
+    await cluster.namenode.call(request.caller, wire.SetBucketAcl(request.name, acl), wire.Written)
     return web.Response()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from itertools import count
 from typing import Final
 
@@ -11,19 +12,34 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from dfslib.errors import DfsError
+from dfslib.gateway.namenode import FACTS
 from dfslib.gateway.node import Cluster
-from dfslib.gateway.s3 import acls, buckets, configuration, cors, listing, multipart, reading, versioning, writing
+from dfslib.gateway.s3 import (
+    access,
+    acls,
+    buckets,
+    configuration,
+    cors,
+    encryption,
+    listing,
+    multipart,
+    reading,
+    versioning,
+    writing,
+)
 from dfslib.gateway.s3.authentication import Authenticator
 from dfslib.gateway.s3.documents import document, fields
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
+from dfslib.gateway.s3.facts import facts_of
 from dfslib.gateway.s3.forms import post_object
 from dfslib.gateway.s3.metadata import require_supported
-from dfslib.gateway.s3.request import HEADERS_IN_URL, Request, check_key, check_version_id
+from dfslib.gateway.s3.request import HEADERS_IN_URL, Request, Site, check_key, check_version_id
 from dfslib.runtime.logs import event, traceback_of
 from dfslib.runtime.ports import Ports
 from dfslib.transfer.body import require_whole_body, send_continue
 from dfslib.transfer.http_errors import close_if_body_is_unread
 from dfslib.wire import routes
+from dfslib.wire.bucket_config import AES256
 from dfslib.wire.objects import NULL_VERSION
 from dfslib.wire.s3_actions import Action
 
@@ -42,7 +58,7 @@ _ON_BUCKETS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
     ("GET", "location"): (buckets.get_location, Action.GET_BUCKET_LOCATION),
     ("GET", "versioning"): (versioning.get_versioning, Action.GET_BUCKET_VERSIONING),
     ("PUT", "versioning"): (versioning.put_versioning, Action.PUT_BUCKET_VERSIONING),
-    ("GET", "acl"): (acls.get_acl, Action.GET_BUCKET_ACL),
+    ("GET", "acl"): (acls.get_bucket_acl, Action.GET_BUCKET_ACL),
     ("PUT", "acl"): (acls.put_bucket_acl, Action.PUT_BUCKET_ACL),
     ("GET", "cors"): (cors.get_cors, Action.GET_BUCKET_CORS),
     ("PUT", "cors"): (cors.put_cors, Action.PUT_BUCKET_CORS),
@@ -50,6 +66,16 @@ _ON_BUCKETS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
     ("GET", "tagging"): (configuration.get_tags, Action.GET_BUCKET_TAGGING),
     ("PUT", "tagging"): (configuration.put_tags, Action.PUT_BUCKET_TAGGING),
     ("DELETE", "tagging"): (configuration.delete_tags, Action.PUT_BUCKET_TAGGING),
+    ("GET", "policy"): (access.get_policy, Action.GET_BUCKET_POLICY),
+    ("PUT", "policy"): (access.put_policy, Action.PUT_BUCKET_POLICY),
+    ("DELETE", "policy"): (access.delete_policy, Action.DELETE_BUCKET_POLICY),
+    ("GET", "policyStatus"): (access.get_policy_status, Action.GET_BUCKET_POLICY_STATUS),
+    ("GET", "publicAccessBlock"): (access.get_block, Action.GET_BUCKET_PUBLIC_ACCESS_BLOCK),
+    ("PUT", "publicAccessBlock"): (access.put_block, Action.PUT_BUCKET_PUBLIC_ACCESS_BLOCK),
+    ("DELETE", "publicAccessBlock"): (access.delete_block, Action.PUT_BUCKET_PUBLIC_ACCESS_BLOCK),
+    ("GET", "encryption"): (encryption.get_default, Action.GET_ENCRYPTION_CONFIGURATION),
+    ("PUT", "encryption"): (encryption.put_default, Action.PUT_ENCRYPTION_CONFIGURATION),
+    ("DELETE", "encryption"): (encryption.delete_default, Action.PUT_ENCRYPTION_CONFIGURATION),
     ("POST", "delete"): (writing.delete_objects, Action.DELETE_OBJECT),
 }
 _ON_OBJECTS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
@@ -61,7 +87,7 @@ _ON_OBJECTS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
     ("GET", "tagging"): (reading.get_tagging, Action.GET_OBJECT_TAGGING),
     ("PUT", "tagging"): (writing.put_tagging, Action.PUT_OBJECT_TAGGING),
     ("DELETE", "tagging"): (writing.delete_tagging, Action.DELETE_OBJECT_TAGGING),
-    ("GET", "acl"): (acls.get_acl, Action.GET_OBJECT_ACL),
+    ("GET", "acl"): (acls.get_object_acl, Action.GET_OBJECT_ACL),
     ("PUT", "acl"): (acls.put_object_acl, Action.PUT_OBJECT_ACL),
     ("POST", "uploads"): (multipart.create, Action.PUT_OBJECT),
     ("PUT", "uploadId"): (multipart.put_part, Action.PUT_OBJECT),
@@ -83,7 +109,8 @@ _PLAIN_PARAMETERS: Final = frozenset({"x-id", "versionId", "AWSAccessKeyId", "Ex
 
 
 class S3App:
-    def __init__(self, cluster: Cluster, domains: Sequence[str], timeout_s: float, ports: Ports) -> None:
+    def __init__(self, cluster: Cluster, domains: Sequence[str], timeout_s: float, site: Site, ports: Ports) -> None:
+        self._site = site
         self._cluster = cluster
         self._domains = sorted((domain.lower() for domain in domains), key=len, reverse=True)
         self._timeout_s = timeout_s
@@ -91,7 +118,8 @@ class S3App:
         self._request_ids = count(ports.chance.getrandbits(62))
 
     async def handle(self, http: web.Request) -> web.StreamResponse:
-        request = Request(http, self._domains, self._timeout_s)
+        request = Request(http, self._domains, self._timeout_s, self._site)
+        FACTS.set(partial(facts_of, request))
         request.extra_headers[_REQUEST_ID] = f"{next(self._request_ids):016X}"
         if not http.body_exists:
             send_continue(http)  # without it, older botocore applies this status to its next upload, and hangs
@@ -124,19 +152,25 @@ class S3App:
         if (method, selector) == ("POST", "") and name.bucket and not name.key:
             return await post_object(cluster, self._authenticator, request)
         await self._authenticator.authenticate(request)
+        route = (_ON_OBJECTS if name.key else _ON_BUCKETS).get((method, selector)) if name.bucket else None
+        operation, action = route or (None, None)
         is_change = method not in routes.SAFE_METHODS
+        request.caller = replace(
+            request.caller, address=(request.http.remote or "") if is_change else "", action=action
+        )
         if is_change and not request.caller.key:
-            raise S3Error("AccessDenied", "the request is not signed: create a key with `dfs s3 key create`")
+            await buckets.find_bucket(cluster, request)  # refuse it before its body is read
+        if encryption.HEADER in request.headers:
+            encryption.check_header(request, request.headers)
         require_supported(request.headers)
-        if not name.bucket and (method, selector, name.key) == ("GET", "", b""):
-            return await buckets.list_buckets(cluster, request)
-        if not name.bucket or (route := (_ON_OBJECTS if name.key else _ON_BUCKETS).get((method, selector))) is None:
+        if operation is None:
+            if not name.bucket and (method, selector, name.key) == ("GET", "", b""):
+                return await buckets.list_buckets(cluster, request)
             if selector:
                 raise not_implemented(f"{method} with the parameter {selector}")
             raise S3Error("MethodNotAllowed", f"{method} is not allowed on this resource")
-        operation, action = route
-        address = (request.http.remote or "") if is_change else ""
-        request.caller = replace(request.caller, address=address, action=action)
+        if self._site.are_disks_encrypted and action in (Action.GET_OBJECT, Action.PUT_OBJECT):
+            request.extra_headers[encryption.HEADER] = AES256
         return await operation(cluster, request)
 
     def _health(self, request: Request) -> web.Response:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from dfslib.errors import Exists
 from dfslib.gateway.node import Cluster
@@ -15,12 +16,17 @@ from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import Request
 from dfslib.wire import objects as wire
 from dfslib.wire.buckets import is_bucket_name
+from dfslib.wire.s3_actions import Action
 
 _REGION: Final = "us-east-1"
 """The region that clients assume when a location is empty. A request may be signed for any region."""
 _PAGE: Final = 10_000
 _NAME_MAX: Final = 63
 _SHORT_BYTES: Final = 64 << 10
+OWNER_ACLS: Final = ("bucket-owner-full-control", "bucket-owner-read")
+BUCKET_ACLS: Final = dict.fromkeys(("", *OWNER_ACLS), wire.BucketAcl.PRIVATE) | {
+    one.value: one for one in wire.BucketAcl
+}
 
 
 async def find_bucket(cluster: Cluster, request: Request) -> wire.FoundBucket:
@@ -55,11 +61,16 @@ async def create(cluster: Cluster, request: Request) -> web.Response:
         configuration = await documents.parse(data, "CreateBucketConfiguration")
         if other := next((one.tag for one in configuration if one.tag != "LocationConstraint"), None):
             raise not_implemented(f"{other} in the configuration of a bucket")
-    call = wire.CreateBucket(request.name, is_public=request.headers.get("x-amz-acl") == wire.Acl.PUBLIC_READ)
+    if (acl := BUCKET_ACLS.get(canned := request.headers.get("x-amz-acl", ""))) is None:
+        raise not_implemented(f"the ACL {canned!r:.60}")
+    call = wire.CreateBucket(request.name, is_public=acl is not wire.BucketAcl.PRIVATE)
     try:
         await cluster.namenode.call(request.caller, call, wire.Written)
     except Exists as error:
         raise S3Error("BucketAlreadyExists", error.message) from None
+    if acl is wire.BucketAcl.PUBLIC_READ_WRITE:
+        caller = replace(request.caller, action=Action.PUT_BUCKET_ACL)
+        await cluster.namenode.call(caller, wire.SetBucketAcl(request.name, acl), wire.Written)
     return web.Response(headers={"Location": f"/{request.name.bucket}"})
 
 

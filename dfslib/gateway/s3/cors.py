@@ -9,6 +9,7 @@ from xml.etree.ElementTree import Element
 import msgspec
 from aiohttp import web
 
+from dfslib.errors import InvalidArgument
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3.bodies import read_document
 from dfslib.gateway.s3.configuration import get_config, set_config
@@ -18,7 +19,6 @@ from dfslib.gateway.s3.request import Request, parse_number
 from dfslib.wire import objects as wire
 from dfslib.wire.bucket_config import CORS_RULES_MAX, CorsRule
 
-_METHODS: Final = frozenset({"GET", "HEAD", "PUT", "POST", "DELETE"})
 _BYTES_MAX: Final = 64 << 10
 _LISTS: Final = ("AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader")
 
@@ -27,13 +27,14 @@ def _parse_rule(rule: Element) -> CorsRule:
     origins, methods, headers, exposed = ([(one.text or "").strip() for one in rule.iterfind(tag)] for tag in _LISTS)
     if not origins or not methods:
         raise malformed("each rule needs an AllowedOrigin and an AllowedMethod")
-    if not _METHODS.issuperset(methods):
-        raise S3Error("InvalidRequest", f"AllowedMethod must be one of {', '.join(sorted(_METHODS))}")
-    if not all(text.isascii() and text.isprintable() and text.count("*") <= 1 for text in origins + headers + exposed):
-        raise S3Error("InvalidRequest", "origins and header names must be ASCII, with at most one *")
     age = rule.findtext("MaxAgeSeconds")
     max_age_s = None if age is None else parse_number(age.strip(), "MaxAgeSeconds")
-    return CorsRule(origins, methods, headers, exposed, max_age_s, rule.findtext("ID"))
+    parsed = CorsRule(origins, methods, headers, exposed, max_age_s, rule.findtext("ID"))
+    try:
+        parsed.check()
+    except InvalidArgument as error:
+        raise S3Error("InvalidRequest", error.message) from None
+    return parsed
 
 
 async def put_cors(cluster: Cluster, request: Request) -> web.Response:

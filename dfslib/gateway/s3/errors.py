@@ -10,7 +10,8 @@ from dfslib.transfer.body import StalledBody
 
 _STATUSES: Final = {
     403: "AccessDenied AccessForbidden InvalidAccessKeyId RequestTimeTooSkewed SignatureDoesNotMatch",
-    404: "NoSuchBucket NoSuchCORSConfiguration NoSuchKey NoSuchTagSet NoSuchUpload NoSuchVersion",
+    404: "NoSuchBucket NoSuchCORSConfiguration NoSuchKey NoSuchTagSet NoSuchUpload NoSuchVersion "
+    "NoSuchBucketPolicy NoSuchPublicAccessBlockConfiguration ServerSideEncryptionConfigurationNotFoundError",
     405: "MethodNotAllowed",
     409: "BucketAlreadyExists BucketNotEmpty ConditionalRequestConflict KeyConflict",
     411: "MissingContentLength",
@@ -38,6 +39,7 @@ _CODES: Final[dict[type[DfsError], str]] = {
     errors.IsADirectory: "KeyConflict",
     errors.IsDeleteMarker: "MethodNotAllowed",
     errors.LimitReached: "SlowDown",
+    errors.MalformedPolicy: "MalformedPolicy",
     errors.NameTooLong: "KeyTooLongError",
     errors.NoSpace: "InsufficientStorage",
     errors.NoSuchBucket: "NoSuchBucket",

@@ -1,4 +1,4 @@
-"""PostObject: an upload from an HTML form, limited by a signed policy."""
+"""PostObject: an upload from an HTML form, limited by a signed policy unless the bucket lets anyone write."""
 
 from __future__ import annotations
 
@@ -18,16 +18,18 @@ from aiohttp.http_exceptions import HttpProcessingError
 from msgspec.structs import replace
 
 from dfslib.gateway.node import Cluster
-from dfslib.gateway.s3 import checksums, documents, metadata
+from dfslib.gateway.s3 import checksums, documents, encryption, metadata
 from dfslib.gateway.s3.acls import object_acl
 from dfslib.gateway.s3.authentication import Authenticator
 from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body
+from dfslib.gateway.s3.buckets import find_bucket
 from dfslib.gateway.s3.documents import document, fields
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.request import Request, check_key, to_bytes, to_text
 from dfslib.gateway.s3.writing import store_object
 from dfslib.transfer.body import send_continue
 from dfslib.wire.objects import UNGUARDED, Description, Name
+from dfslib.wire.s3_actions import Action
 from dfslib.wire.undecodable import UNDECODABLE
 
 _FIELDS_MAX: Final = 100
@@ -54,17 +56,24 @@ async def post_object(cluster: Cluster, authenticator: Authenticator, request: R
     form, file = await _read_fields(request)
     if "key" not in form:
         raise S3Error("InvalidArgument", "the form needs the field 'key' before the file")
-    if form.keys().isdisjoint(_NOT_IN_POLICY):
-        raise S3Error("AccessDenied", "the form is not signed")
-    request.caller = caller = replace(await authenticator.authenticate_form(form), address=request.http.remote or "")
+    is_signed = not form.keys().isdisjoint(_NOT_IN_POLICY)
+    caller = await authenticator.authenticate_form(form) if is_signed else request.caller
+    request.caller = caller = replace(caller, address=request.http.remote or "", action=Action.PUT_OBJECT)
     form = _with_file_name(form, _file_name(file))
     name = Name(request.name.bucket, to_bytes(form["key"]))
-    sizes = _check_policy(form | {"bucket": name.bucket}, authenticator.now_s())
+    canned = form.get("acl") or form.get("x-amz-acl", "")
+    request.form = form | {"x-amz-acl": canned} if canned else form
+    if is_signed:
+        sizes = _check_policy(form | {"bucket": name.bucket}, authenticator.now_s())
+    else:
+        sizes = range(OBJECT_BYTES_MAX + 1)
+        await find_bucket(cluster, request)  # refuse it before its file is read
     if not name.key:
         raise S3Error("InvalidArgument", "the key is empty: choose a file, or give a key")
     check_key(name.key, is_new=True)
-    canned = form.get("acl") or form.get("x-amz-acl", "")
-    metadata.require_supported(form | {"x-amz-acl": canned})
+    if encryption.HEADER in form:
+        encryption.check_header(request, form)
+    metadata.require_supported(form)
     acl = await object_acl(cluster, request, canned)
     tagging = await documents.parse(to_bytes(form["tagging"]), "Tagging") if form.get("tagging") else None
     tags = metadata.tags_in_header(form) if tagging is None else metadata.tags_in_document(tagging)

@@ -17,7 +17,7 @@ from dfslib.gateway.s3.documents import OWNER_ID, malformed
 from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import is_utf8, to_bytes
 from dfslib.wire.conditions import Conditions, Selected
-from dfslib.wire.objects import UNGUARDED, Acl, Description, Found, Guard
+from dfslib.wire.objects import UNGUARDED, Description, Found, Guard
 
 CONTENT_HEADERS: Final = frozenset(
     {"cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"}
@@ -33,8 +33,10 @@ _TAGS_MAX: Final = 10
 _TAG_LENGTHS: Final = (128, 256)
 
 _UNSUPPORTED: Final = {
-    "x-amz-server-side-encryption": "server-side encryption",
-    "x-amz-copy-source-server-side-encryption": "server-side encryption",
+    "x-amz-server-side-encryption-aws-": "encryption with a key management service",
+    "x-amz-server-side-encryption-context": "encryption with a key management service",
+    "x-amz-server-side-encryption-customer-": "encryption with a key of the client",
+    "x-amz-copy-source-server-side-encryption": "encryption with a key of the client",
     "x-amz-object-lock-": "object lock",
     "x-amz-grant-": "access control lists",
     "x-amz-website-": "websites",
@@ -46,7 +48,6 @@ _UNSUPPORTED: Final = {
 """The features that headers with these prefixes ask for."""
 _UNSUPPORTED_PREFIXES: Final = tuple(_UNSUPPORTED)
 _ONLY: Final = {
-    "x-amz-acl": (Acl.PRIVATE, Acl.PUBLIC_READ, "bucket-owner-full-control", "bucket-owner-read"),
     "x-amz-storage-class": ("STANDARD", "REDUCED_REDUNDANCY"),
     "x-amz-bucket-object-lock-enabled": ("false", "False"),
     "x-amz-object-ownership": ("BucketOwnerEnforced", "BucketOwnerPreferred"),

@@ -10,7 +10,7 @@ from xml.etree.ElementTree import Element
 
 from aiohttp import web
 
-from dfslib.errors import NoSuchUpload, NotFound, SourceChanged
+from dfslib.errors import AccessDenied, NoSuchUpload, NotFound, SourceChanged
 from dfslib.gateway.downloads import retry_if_replaced
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums, metadata
@@ -141,7 +141,7 @@ async def complete(cluster: Cluster, request: Request) -> web.Response:
     except NoSuchUpload as error:  # this may be a retry of a request whose response was lost
         try:
             found = await cluster.namenode.call(request.caller, wire.Find(name), Found)
-        except NotFound:
+        except (NotFound, AccessDenied):
             raise error from None
         description, written = found.description, Written(version_id=found.version_id)
         if description.upload != str(upload):

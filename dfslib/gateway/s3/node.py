@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dfslib.gateway.node import Cluster, GatewayNode
 from dfslib.gateway.s3.app import S3App
+from dfslib.gateway.s3.request import Site
 from dfslib.transfer.http_errors import Handler
 
 
@@ -13,4 +14,6 @@ class S3Node(GatewayNode):
     protocol = "S3"
 
     def handler(self, cluster: Cluster) -> Handler:
-        return S3App(cluster, self.settings["DFS_S3_DOMAINS"], self.settings["DFS_BODY_TIMEOUT"], self.ports).handle
+        settings = self.settings
+        site = Site(settings["DFS_S3_CLIENT_ADDRESS"], settings["DFS_ENCRYPTED_DISKS"])
+        return S3App(cluster, settings["DFS_S3_DOMAINS"], settings["DFS_BODY_TIMEOUT"], site, self.ports).handle

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote_plus, unquote_to_bytes
 
 from aiohttp import web
@@ -34,11 +34,22 @@ def to_text(data: bytes) -> str:
     return data.decode("utf-8", "surrogateescape")
 
 
+class Site(NamedTuple):
+    """What an administrator has declared about a gateway: DFS_S3_CLIENT_ADDRESS and DFS_ENCRYPTED_DISKS."""
+
+    client_address: str = "peer"
+    are_disks_encrypted: bool = False
+
+
+_DEFAULT_SITE: Final = Site()
+
+
 class Request:
     """An S3 request. `headers` includes the parameters of a presigned URL that stand for headers."""
 
-    def __init__(self, http: web.Request, domains: Sequence[str], timeout_s: float) -> None:
+    def __init__(self, http: web.Request, domains: Sequence[str], timeout_s: float, site: Site = _DEFAULT_SITE) -> None:
         self.http: Final = http
+        self.site: Final = site
         self.timeout_s: Final = timeout_s
         """How long the client may stall while it sends or receives a body."""
         url = http.rel_url
@@ -53,6 +64,8 @@ class Request:
         version_id = self.query.get("versionId", "") if key and self.pairs else ""
         self.name: Final = Name(bucket[:NAME_MAX].decode("ascii", "replace"), key, False, version_id)
         self.caller = ANONYMOUS
+        self.form: dict[str, str] | None = None
+        """The fields of a POST form, which stand for headers."""
         self.chunk_signer: ChunkSigner | None = None
         self.extra_headers: dict[str, str] = {}
         """Headers for the response, whatever it turns out to be."""

@@ -141,7 +141,7 @@ def require_within(txn: ReadTxn, what: Operation | Query[object], scope: Scope) 
     if isinstance(what, Operation) and what.checks_scope:
         return
     fields = {field: getattr(what, field) for field in what.__struct_fields__}
-    fields |= {field: value.place for field, value in fields.items() if isinstance(value, Copied)}
+    fields |= {field: one.place for field, one in fields.items() if isinstance(one, Copied) and not one.is_allowed}
     places = {
         field: value if isinstance(value, ByPath) else ByPath(value, followed)
         for field, value in fields.items()

@@ -13,12 +13,14 @@ from msgspec.structs import replace
 from dfslib.errors import AccessDenied, NoToken, NotPermitted, RightsChanged
 from dfslib.model import Attr, NodeId, Rights
 from dfslib.namenode.access.bounds import attr_seen_by, require_within
+from dfslib.namenode.access.bucket_policies import decisions
 from dfslib.namenode.access.inodes import filter_visible, require_learned
 from dfslib.namenode.access.principal_cache import PrincipalCache
 from dfslib.namenode.access.principals import maker_of, of_token
 from dfslib.namenode.access.views import ReadView, WriteView
 from dfslib.namenode.operations.by_path.changes import FindWritable
-from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.by_path.object_access import ANYONE
+from dfslib.namenode.operations.context import Context, S3Call
 from dfslib.namenode.operations.learned import Name
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.namenode.operations.scope import Scope
@@ -292,8 +294,11 @@ class Clients:
 
     def authorise(self, txn: ReadTxn, what: Operation | Query[object], context: Context) -> None:
         """Check that the client may run an operation or query. Raises NoToken, AccessDenied."""
-        who = context.who
-        self.require_valid(txn, who)
+        who, s3 = context.who, context.s3
+        if s3 is None or s3.signer is None:
+            self.require_valid(txn, who)
+        else:
+            self._require_granted(txn, s3, s3.signer, who)
         if not who.may_write and isinstance(what, Operation | FindWritable) and not isinstance(what, NoteAccess):
             raise AccessDenied(_READ_ONLY)
         if context.learned is not None and who.is_bound:
@@ -302,6 +307,15 @@ class Clients:
             require_within(txn, what, who.scope)
         if who.user is not None and isinstance(what, CopyRange):  # a copy reads its source
             require(who.user, records.get_attr(txn, what.source.ino), READ)
+        if s3 is not None and s3.signer is None and txn.get(keys.BUCKET_POLICIES) is not None:
+            decisions.require_not_denied(txn, s3, who, self._wall_ns)
+
+    def _require_granted(self, txn: ReadTxn, s3: S3Call, signer: Principal, who: Principal) -> None:
+        """Check that a bucket still grants the rights `who` for a call. Modes alone limit those of ANYONE."""
+        if signer.token:
+            self.require_valid(txn, signer)
+        if who.user != ANYONE and decisions.granted(txn, s3, signer, self._wall_ns()) != who:
+            raise AccessDenied
 
     def run(self, txn: Txn, operation: Operation, context: Context, now_ns: int) -> Done:
         """Run an operation with the client's permissions."""

@@ -13,7 +13,16 @@ from typing import Final, cast
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, BlockGone, DfsError, FileTooLarge, NoSuchBucket, NotFound
+from dfslib.errors import (
+    AccessDenied,
+    BlockGone,
+    DfsError,
+    FileTooLarge,
+    NoSuchBucket,
+    NotFound,
+    NotPermitted,
+    UnknownKey,
+)
 from dfslib.model import Extent, Rights
 from dfslib.namenode.access.clients import require_writing
 from dfslib.namenode.access.conditions import Preconditions
@@ -31,7 +40,7 @@ from dfslib.namenode.operations.by_path.locks import LockedOnMount, Locks
 from dfslib.namenode.operations.by_path.multipart import slot_of
 from dfslib.namenode.operations.by_path.uploads import AbortUpload, BeginUpload, WritePart
 from dfslib.namenode.operations.by_path.versioned import object_at, versioned_key
-from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.context import Context, S3Call
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.writing import Writing
@@ -50,7 +59,7 @@ from dfslib.wire.session import INLINE_MAX, NOTHING, Commit, ForClient, Result, 
 _FOUND_BYTES: Final = 2 << 20
 """The limit on a `FoundMany`, well below that of a frame."""
 
-_Call = wire.Read | wire.Change | webdav.DavCall
+_Call = wire.ListBuckets | wire.Read | wire.Change | webdav.DavCall
 _GUARDED: Final = (wire.Put, wire.Prepare, wire.Delete, webdav.DavCall)
 
 
@@ -88,46 +97,85 @@ class GatewayCalls:
             return None
         if caller.user and self._callers.must_log_in(caller):
             return None
-        return self._read(call, self._callers.principal(caller, call))
+        return self._look(caller, call)
+
+    def _look(self, caller: wire.Caller, call: _Call) -> Result:
+        """Answer a query with its client's own rights, or else with those that its bucket grants."""
+        try:
+            return self._read(call, self._context(caller, call))
+        except AccessDenied as refusal:
+            if (context := self._granted(caller, call, refusal)) is not None:
+                with suppress(AccessDenied):  # another message would show that the object exists
+                    return self._read(call, context)
+            raise
+
+    def _context(self, caller: wire.Caller, call: _Call, has_source: bool = False) -> Context:
+        """Return the context for a call with its client's own rights. Raises UnknownKey, AccessDenied."""
+        is_s3 = caller.token is None and isinstance(call, wire.Named)
+        return Context(
+            who=self._callers.principal(caller), s3=S3Call(caller, call, None, has_source) if is_s3 else None
+        )
+
+    def _granted(self, caller: wire.Caller, call: _Call, refusal: DfsError) -> Context | None:
+        """Return the context for another attempt at a call that was refused, or None if its bucket grants none."""
+        if caller.token is not None or not isinstance(call, wire.Named) or isinstance(refusal, UnknownKey):
+            return None
+        return self._callers.granted(S3Call(caller, call, has_source=True))
 
     async def change(self, session: Session, seq: int, request: ForClient) -> Result:
         """Answer a call that `look` has not. A change is applied once, however often it is sent."""
-        call = request.call
+        caller, call = request.caller, request.call
         assert not isinstance(call, wire.Check | wire.FindMany | wire.Pin)
-        if request.caller.user and self._callers.must_log_in(request.caller):
-            await self._callers.log_in(request.caller)
-        who = self._callers.principal(request.caller, call)
+        if caller.user and self._callers.must_log_in(caller):
+            await self._callers.log_in(caller)
+        attempt = partial(self._attempt, session, seq, caller, call)
+        try:
+            return await attempt(self._context(caller, call))
+        except (AccessDenied, NotPermitted) as refusal:
+            if (source := wire.source_of(call)) is not None and caller.token is None:
+                self._look(caller, wire.Find(source))  # another bucket may grant that, and not the target
+                with suppress(AccessDenied, NotPermitted):
+                    return await attempt(self._context(caller, call, has_source=True))
+            if (context := self._granted(caller, call, refusal)) is None:
+                raise
+            return await attempt(context)
+
+    async def _attempt(self, session: Session, seq: int, caller: wire.Caller, call: _Call, context: Context) -> Result:
         if isinstance(call, wire.Change | wire.Prepare | webdav.Change):
-            require_writing(who)
+            require_writing(context.who)
         if self._paths.has_exclusive_leases:
             with session.recalling() as may_wait:
-                await self._recall(call, who, may_wait)
-            who = self._callers.principal(request.caller, call)  # the name may now lead to a bucket that is private
+                await self._recall(call, context.who, may_wait)
         if not isinstance(call, wire.Change | wire.Prepare | webdav.Change):
-            return self._read(call, who)
+            if context.s3 is not None and context.s3.signer is not None:
+                return self._look(caller, call)  # the name may now lead to a bucket that is private
+            return self._read(call, context)
         # The context names no session, because the gateway is granted nothing by the change.
-        address = request.caller.address or session.address
-        context = Context(who=who, identity=session.request(seq), address=address, mount=session.name)
+        address = caller.address or session.address
+        context = replace(context, identity=session.request(seq), address=address, mount=session.name)
         try:
             return await self._change(session, call, context)
         except LockedOnMount as error:
             await self._dav.locker.probe(error.ino)
             return await self._change(session, call, context)
 
-    def _read(self, call: _Call, who: Principal) -> Result:
+    def _read(self, call: _Call, context: Context) -> Result:
         if isinstance(call, webdav.Describe):
-            return self._dav.describe(call, *self._guarded(call, Context(who=who)))
-        return cast(Result, self._service.look(s3.query_of(call, who), Context(who=who)))
+            return self._dav.describe(call, *self._guarded(call, context))
+        return cast(Result, self._service.look(s3.query_of(call, context.who), context))
 
     def _find_many(self, session: Session, caller: wire.Caller, many: wire.FindMany) -> wire.FoundMany:
         """Answer calls until one has to wait or is refused. The gateway repeats that one alone, and gets its error."""
         results: list[wire.Found | None] = []
-        size_bytes, context = 0, None
+        size_bytes = 0
         with suppress(DfsError):
+            who = self._callers.principal(caller) if caller.key or caller.token is not None else None
             for call in () if self._paths.has_exclusive_leases else many.calls:
                 self._limits.ask(self._callers.payer(caller) or session.name)
-                if context is None or not caller.key:  # anonymous access depends on the bucket
-                    context = Context(who=self._callers.principal(caller, call))
+                asked = None if caller.token is not None else S3Call(caller, call)
+                context = self._callers.granted(asked) if asked and who is None else who and Context(who=who, s3=asked)
+                if context is None:
+                    break
                 try:
                     found = self._service.look(Find(object_at(call.name), call), context)
                 except NotFound as error:
@@ -194,7 +242,7 @@ class GatewayCalls:
                 raise FileTooLarge(f"an inline body must be at most {INLINE_MAX} bytes")
             return (await self._files.store(operation, _once(source.data), len(source.data), context)).done
         if not isinstance(source, wire.Uploaded):
-            return await self._files.run(replace(operation, content=_source_of(source)), context)
+            return await self._files.run(replace(operation, content=_source_of(source, context)), context)
         ref = source.block
         pieces = [Extent(0, ref.size, ref.block)]
 
@@ -234,8 +282,8 @@ def _paths_of(call: _Call, who: Principal, txn: ReadTxn) -> list[TreePath]:
 def _names_of(call: _Call) -> Iterator[wire.Name]:
     assert not isinstance(call, wire.ListBuckets)
     yield call.name.directory if isinstance(call, wire.ListKeys | wire.ListVersions) else call.name
-    if isinstance(call, wire.Put | wire.PutPart) and isinstance(call.source, wire.Copied):
-        yield call.source.source
+    if (source := wire.source_of(call)) is not None:
+        yield source
     if isinstance(call, webdav.Copy | webdav.Move):
         yield call.target
     if isinstance(call, _GUARDED):
@@ -262,11 +310,12 @@ def _store_of(call: wire.Prepare | wire.Put | wire.PutPart | wire.Stage, locks: 
     return replace(put, description=call.description, acl=call.acl, change=change, original=call.original)
 
 
-def _source_of(source: wire.Staged | wire.Copied | wire.Joined) -> Source:
+def _source_of(source: wire.Staged | wire.Copied | wire.Joined, context: Context) -> Source:
     if isinstance(source, wire.Staged):
         return Uploaded(Upload(source.staging.ino, source.staging.nonce), source.size)
     if isinstance(source, wire.Copied):
-        return Copied(object_at(source.source), source.ino, source.version, range(source.start, source.end))
+        is_allowed = context.s3 is not None and context.s3.has_source
+        return Copied(object_at(source.source), source.ino, source.version, range(source.start, source.end), is_allowed)
     upload = Upload(source.upload.ino, source.upload.nonce, is_multipart=True)
     return Joined(upload, source.version, source.numbers, source.parts)
 

@@ -96,7 +96,7 @@ class FileService:
         found = self.service.look_unless_done(FindWritable(operation.place, operation), context)
         if isinstance(found, Remembered):
             with suppress(NotFound, IsADirectory, NotADirectory, InvalidArgument):  # the target has changed since
-                self.service.look(FindWritable(operation.place, operation), Context(who=context.who))
+                self.service.look(FindWritable(operation.place, operation), Context(who=context.who, s3=context.s3))
             await self._require_same(body, size, found, context)
             return Stored(found.done, None, 0)
         try:

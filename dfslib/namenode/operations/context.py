@@ -13,6 +13,20 @@ from dfslib.namenode.operations.fingerprints import Identity
 from dfslib.namenode.operations.learned import Learned
 from dfslib.namenode.operations.principal import ANYBODY, THE_CLUSTER, Principal
 from dfslib.tree.transactions.engine import ReadTxn, Txn
+from dfslib.wire.objects import Caller, Named
+
+
+class S3Call(msgspec.Struct, frozen=True, gc=False):
+    """A gateway's call, as a bucket's policy sees it.
+
+    If the call runs with rights that the bucket grants, `signer` holds the client's own. With `has_source`, the client
+    has just been found to have the right to read the source of its copy.
+    """
+
+    caller: Caller
+    call: Named
+    signer: Principal | None = None
+    has_source: bool = False
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,6 +44,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     - `address`, `mount`: the client's address and mount name, for the audit log.
     - `is_acknowledged`: a program on the mount has seen the change succeed, so no quota may refuse it.
     - `is_restore`: the change copies from history, so the data in snapshots does not count against its quota.
+    - `s3`: the call of an S3 gateway that it serves.
     """
 
     who: Principal = ANYBODY
@@ -44,6 +59,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     mount: str = ""
     is_acknowledged: bool = False
     is_restore: bool = False
+    s3: S3Call | None = None
 
 
 INTERNAL: Final = Context(who=THE_CLUSTER)

@@ -67,6 +67,8 @@ class Principal(msgspec.Struct, frozen=True):
         now, then = self.user, earlier.user
         if now is not None and (then is None or now.uid != then.uid or set(then.all_groups) - set(now.all_groups)):
             return False
+        if now is not None and then is not None and not now.closed <= then.closed:
+            return False
         return self.scope.covers(earlier.scope)
 
     @property

@@ -186,6 +186,19 @@ read  PUT    bucket acl
 read  GET    bucket cors
 write PUT    bucket cors
 write DELETE bucket cors
+read  GET    bucket tagging
+write PUT    bucket tagging
+write DELETE bucket tagging
+whole GET    bucket policy
+whole PUT    bucket policy
+whole DELETE bucket policy
+read  GET    bucket policyStatus
+read  GET    bucket publicAccessBlock
+whole PUT    bucket publicAccessBlock
+whole DELETE bucket publicAccessBlock
+read  GET    bucket encryption
+write PUT    bucket encryption
+write DELETE bucket encryption
 write POST   bucket delete
 read  GET    object
 read  HEAD   object
@@ -206,6 +219,10 @@ write DELETE object uploadId
 S3_BODIES = {
     "cors": b"<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod>"
     b"</CORSRule></CORSConfiguration>",
+    "policy": b'{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutBucketAcl", "Resource": "*"}}',
+    "publicAccessBlock": b"<PublicAccessBlockConfiguration/>",
+    "encryption": b"<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256"
+    b"</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>",
     "delete": b"<Delete><Object><Key>file</Key></Object></Delete>",
     "tagging": b"<Tagging><TagSet></TagSet></Tagging>",
     "versioning": b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
@@ -378,7 +395,7 @@ def test_http_route_shows_a_member_nothing_outside(world: World, row: list[str])
 
 @pytest.fixture(scope="module")
 def s3(world: World) -> Iterator[S3Gateway]:
-    with running_gateway(world.cluster, DFS_TOKEN=world.tokens["admin"]) as gateway:
+    with running_gateway(world.cluster, DFS_TOKEN=world.tokens["admin"], DFS_ENCRYPTED_DISKS="true") as gateway:
         yield gateway
 
 

@@ -12,12 +12,15 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from dfslib.errors import AccessDenied, LimitReached, NoToken, UnknownKey
 from dfslib.model import Rights
+from dfslib.namenode.access.bucket_policies import decisions
 from dfslib.namenode.access.clients import DISABLED, Clients
 from dfslib.namenode.access.logins.passwords import WRONG, Attempt, Passwords
 from dfslib.namenode.access.principals import of_token
-from dfslib.namenode.operations.by_path.object_access import ANYONE
+from dfslib.namenode.operations.context import Context, S3Call
 from dfslib.namenode.operations.principal import ANYBODY, Principal
 from dfslib.runtime.clocks import Clock
 from dfslib.security.s3_keys import secret_tag, signature_v2, signing_key
@@ -26,10 +29,9 @@ from dfslib.tree.tokens import TokenRecord, find_token
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn
 from dfslib.wire import objects as wire
 from dfslib.wire.bucket_config import BucketConfig
-from dfslib.wire.webdav import DavCall
 
-_PUBLIC: Final = Principal(rights=Rights.READ, user=ANYONE, is_trusted=True)
-_PUBLIC_CALLS: Final = (wire.FindBucket, wire.Find, wire.ListKeys, wire.ListVersions)
+_UNSIGNED: Final = Principal(rights=Rights.READ)
+NOT_SIGNED: Final = "the request is not signed: create a key with `dfs s3 key create`"
 _DAYS: Final = (-8, 1)
 """The first and last day, from today, for which keys are derived. A presigned URL lasts up to a week."""
 _KEY_ID_MAX: Final = 64
@@ -67,8 +69,8 @@ class Callers:
             return None
         return Attempt(caller.user, caller.token or "", caller.address, fingerprint=caller.fingerprint)
 
-    def principal(self, caller: wire.Caller, call: wire.Call | DavCall) -> Principal:
-        """Return the rights with which a call runs. Raises UnknownKey, AccessDenied."""
+    def principal(self, caller: wire.Caller) -> Principal:
+        """Return a client's own rights. Raises UnknownKey, AccessDenied."""
         if caller.token is not None:
             with _as_unknown_key():
                 if (attempt := self._attempt(caller)) is None:
@@ -79,11 +81,13 @@ class Callers:
         if caller.key:
             cache, credential = self._clients.cache, (caller.key, caller.secret_tag)
             return cache.find(credential) or cache.load(credential, partial(self._with_expiry, caller))
-        if isinstance(call, _PUBLIC_CALLS) and (settings := self._settings(call.name.bucket)).is_public:
-            if settings.config.versioning and (call.name.version_id or isinstance(call, wire.ListVersions)):
-                raise AccessDenied("only the current versions in a public bucket are public")
-            return _PUBLIC
-        raise AccessDenied("the request is not signed: create a key with `dfs s3 key create`")
+        raise AccessDenied(NOT_SIGNED)
+
+    def granted(self, s3: S3Call) -> Context | None:
+        """Return the context in which a bucket lets a call run without rights of its client, if it does."""
+        signer = self.principal(s3.caller) if s3.caller.key else _UNSIGNED
+        who = self._engine.read(partial(decisions.granted, s3=s3, signer=signer, now_ns=self._wall_ns()))
+        return None if who is None else Context(who=who, s3=replace(s3, signer=signer))
 
     def check(self, caller: wire.Caller, call: wire.Check) -> wire.SigningKey | wire.Verdict | wire.Configured:
         """Answer a call that a gateway makes before it knows its client. Raises UnknownKey, AccessDenied."""

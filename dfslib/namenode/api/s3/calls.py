@@ -64,6 +64,8 @@ def operation_of(call: object, who: Principal) -> Operation:
             return changes.SetAcl(object_at(name), acl)
         case wire.Configure(name, kinds, values):
             return configuration.Configure(place_of(wire.Name(name.bucket), any_entry), kinds, values, who)
+        case wire.SetBucketAcl(name, bucket_acl):
+            return configuration.SetBucketAcl(place_of(wire.Name(name.bucket), any_entry), bucket_acl, who)
         case wire.DeleteBucket(name):
             return changes.DeleteBucket(place_of(wire.Name(name.bucket), any_entry), who.scope)
         case wire.CreateBucket(name, is_public):

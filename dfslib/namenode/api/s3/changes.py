@@ -46,7 +46,7 @@ class CreateBucket(PathOperation, frozen=True):
             if not may(user_of(txn), bucket.attr, SEARCH):
                 raise Exists("the bucket exists, and belongs to another user")
             if self.is_public and not buckets.get_settings(txn, bucket.attr.ino).is_public:
-                raise Exists("the bucket exists, and only an administrator can make it public")
+                raise Exists("the bucket exists, and is private: use PutBucketAcl to make it public")
             return Done(bucket.attr)
         made = buckets.create_bucket(txn, name, now_ns)
         if self.is_public:
@@ -114,10 +114,11 @@ class SetAcl(PathOperation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         if (attr := self.place.attr(txn)).is_dir:
             return Done(apply_directory_acl(txn, attr, self.acl, now_ns))
-        bucket = get_bucket(txn, self.place.target.bucket)
         location, version_id = self.place.entry(txn), version_id_of(txn, self.place.target, attr)
         with opened(txn, attr):
-            return Done(apply_acl(txn, bucket, location, self.acl, now_ns, is_written=False), version_id=version_id)
+            return Done(
+                apply_acl(txn, self.place.target, location, self.acl, now_ns, is_written=False), version_id=version_id
+            )
 
 
 class SetTags(PathOperation, frozen=True):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, InvalidArgument
 from dfslib.model import ROOT
+from dfslib.namenode.access.bucket_policies.binding import bind, grantor_of
 from dfslib.namenode.operations.by_path.changes import PathOperation
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.principal import Principal
@@ -22,7 +23,7 @@ from dfslib.tree.operations.operation import Done, Query, unrestricted
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire import objects as wire
-from dfslib.wire.bucket_config import BucketConfig
+from dfslib.wire.bucket_config import AES256, BucketConfig, check_tags
 
 _BYTES_MAX: Final = 512 << 10
 """For a bucket's whole configuration, which must fit into a frame."""
@@ -69,9 +70,29 @@ def _apply_versioning(txn: Txn, change: Configuring) -> None:
             raise InvalidArgument("cannot enable versioning: this bucket is inside a versioned bucket, or contains one")
 
 
+def _check_cors(_: Txn, change: Configuring) -> None:
+    for rule in change.new.cors or ():
+        rule.check()
+
+
+def _check_encryption(_: Txn, change: Configuring) -> None:
+    if change.new.encryption not in (None, AES256):
+        raise InvalidArgument(f"the encryption algorithm must be {AES256}")
+
+
+def _apply_policy(txn: Txn, change: Configuring) -> None:
+    text, ino = change.new.policy, change.bucket.attr.ino
+    settings = buckets.get_settings(txn, ino)
+    bound = None if text is None else bind(txn, text, change.bucket.name, change.who, settings.blocked)
+    buckets.put_settings(txn, ino, replace(settings, bound=bound))
+
+
 KINDS: Final = {
-    "cors": Kind(Setter.WRITER),
-    "tags": Kind(Setter.WRITER),
+    "cors": Kind(Setter.WRITER, _check_cors),
+    "tags": Kind(Setter.WRITER, lambda _, change: check_tags(change.new.tags or {})),
+    "encryption": Kind(Setter.WRITER, _check_encryption),
+    "public_access_block": Kind(Setter.MANAGER),
+    "policy": Kind(Setter.MANAGER, _apply_policy),
     "versioning": Kind(Setter.OWNER, _apply_versioning),
 }
 """By field name, in the order in which several are applied."""
@@ -81,10 +102,14 @@ def require_setter(who: Principal, bucket: Bucket, setter: Setter) -> None:
     """Raise AccessDenied unless a client, which has the bucket in its scope, is this kind of setter."""
     if setter is Setter.WRITER:
         require(who.user, bucket.attr, WRITE)
-    elif who.user is not None and who.user.uid != bucket.attr.uid:
+    elif not _owns(who, bucket):
         raise AccessDenied("only the owner of the bucket's directory and root may change this setting")
     elif setter is Setter.MANAGER and who.scope.is_limited and bucket.path in who.scope.directories:
         raise AccessDenied("a key that is limited to this bucket cannot change who has access: use one for /buckets")
+
+
+def _owns(who: Principal, bucket: Bucket) -> bool:
+    return who.user is None or who.user.uid == bucket.attr.uid
 
 
 def configure(txn: Txn, bucket: Bucket, kinds: list[str], values: BucketConfig, who: Principal, now_ns: int) -> None:
@@ -117,8 +142,29 @@ class Configure(PathOperation, frozen=True):
         return Done(None)
 
 
+class SetBucketAcl(PathOperation, frozen=True):
+    """Make a bucket private or public. Any client with access may ask for the ACL that it has."""
+
+    action = "setattr"
+
+    acl: wire.BucketAcl
+    who: Principal
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        bucket = get_bucket(txn, self.place.target.bucket)
+        require(self.who.user, bucket.attr, SEARCH)
+        settings, is_public = buckets.get_settings(txn, bucket.attr.ino), self.acl is not wire.BucketAcl.PRIVATE
+        writer = grantor_of(self.who) if self.acl is wire.BucketAcl.PUBLIC_READ_WRITE else None
+        if (settings.is_public, settings.writer is None) == (is_public, writer is None):
+            return Done(None)
+        require_setter(self.who, bucket, Setter.MANAGER)
+        return Done(buckets.set_public(txn, bucket, now_ns, is_public=is_public, writer=writer))
+
+
 class GetConfig(Query[wire.Configured], frozen=True):
-    """Return one field of a bucket's configuration."""
+    """Return one field of a bucket's configuration. Only an owner of the whole bucket gets its policy."""
+
+    shows_ancestors = True
 
     place: ByPath
     kind: str
@@ -127,5 +173,7 @@ class GetConfig(Query[wire.Configured], frozen=True):
     def read(self, txn: ReadTxn) -> wire.Configured:
         bucket = get_bucket(txn, self.place.target.bucket)
         require(self.who.user, bucket.attr, SEARCH)
+        if self.kind == "policy" and not (self.who.scope.contains(bucket.path) and _owns(self.who, bucket)):
+            raise AccessDenied("only the owner of the bucket's directory and root may read its policy")
         config = buckets.get_settings(txn, bucket.attr.ino).config
         return wire.Configured(BucketConfig(**{self.kind: getattr(config, self.kind)}))

@@ -8,9 +8,11 @@ from typing import Final
 
 from dfslib.errors import AccessDenied, IsDeleteMarker, NotFound
 from dfslib.model import Attr, FileType
+from dfslib.namenode.access.bucket_policies.decisions import has_public_policy
+from dfslib.namenode.access.views import ReadView
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.literal import get_bucket
-from dfslib.namenode.operations.by_path.object_access import ANYONE, is_publishable
+from dfslib.namenode.operations.by_path.object_access import ANYONE, is_public_object, is_publishable
 from dfslib.namenode.operations.by_path.versioned import version_id_of, versioned_key
 from dfslib.namenode.operations.queries import locate_blocks
 from dfslib.namenode.operations.scope import Scope
@@ -66,7 +68,16 @@ class FindBucket(Query[wire.FoundBucket], frozen=True):
         bucket = get_bucket(txn, self.place.target.bucket)
         require(user_of(txn), bucket.attr, SEARCH)
         settings = buckets.get_settings(txn, bucket.attr.ino)
-        return wire.FoundBucket(bucket.name, _created_ns(bucket), settings.is_public)
+        blocked = settings.blocked
+        is_public = settings.is_public and not blocked.ignore_public_acls
+        return wire.FoundBucket(
+            bucket.name,
+            _created_ns(bucket),
+            is_public,
+            is_writable=is_public and settings.writer is not None,
+            has_public_policy=settings.bound is not None and has_public_policy(settings),
+            blocks_public_acls=blocked.block_public_acls,
+        )
 
 
 class Find(Query[wire.Found], frozen=True):
@@ -90,6 +101,8 @@ class Find(Query[wire.Found], frozen=True):
         parts = find_parts(txn, attr, description) if call.with_parts else None
         version_id = "" if txn.get(keys.VERSIONED) is None else version_id_of(txn, self.place.target, attr)
         end = 0 if attr.is_dir else min(call.end, attr.size)
+        if call.with_acl:
+            return wire.Found(attr, description, version_id=version_id, is_public=self._is_public(txn, attr))
         if call.start >= end:
             return wire.Found(attr, description, parts=parts, version_id=version_id)
         txn = txn if attr.nlink else unrestricted(txn)  # a user's view hides sealed files
@@ -101,6 +114,18 @@ class Find(Query[wire.Found], frozen=True):
                 break
         end = end if rest is None else rest
         return wire.Found(attr, description, end, extents, holders, deferred, parts, version_id)
+
+    def _is_public(self, txn: ReadTxn, attr: Attr) -> bool:
+        settings = buckets.get_settings(txn, get_bucket(txn, self.call.name.bucket).attr.ino)
+        if settings.blocked.ignore_public_acls:
+            return False
+        if not settings.is_public:
+            return is_public_object(txn, self.call.name, attr)
+        try:
+            self.place.attr(ReadView(unrestricted(txn), ANYONE, by_number=False))
+        except AccessDenied:
+            return False
+        return is_publishable(txn, attr)
 
     def _find_marker(self, txn: ReadTxn, error: NotFound) -> wire.Found | None:
         version_id = self.call.name.version_id

@@ -25,7 +25,7 @@ from dfslib.model import Attr, FileType, InodeId, NodeId
 from dfslib.namenode.operations.by_path import versioned
 from dfslib.namenode.operations.by_path.contents import EMPTY, Assembled, Joined, Source, read_source
 from dfslib.namenode.operations.by_path.crossing import Mounts, Staged, move_across
-from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
+from dfslib.namenode.operations.by_path.literal import absolute
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.object_access import acl_of_write, apply_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
@@ -153,8 +153,7 @@ class Put(Store, frozen=True, kw_only=True):
         acl = acl_of_write(txn, self.acl, self.content)
         attr = write_file(txn, location, new, now_ns, replication=self.replication)
         if acl is not None:
-            bucket = get_bucket(txn, self.place.target.bucket)
-            attr = apply_acl(txn, bucket, location._replace(attr=attr), acl, now_ns, is_written=True)
+            attr = apply_acl(txn, self.place.target, location._replace(attr=attr), acl, now_ns, is_written=True)
         if self.change != _NO_CHANGE:
             mode = limited_mode(txn, location.parent, self.change.mode, self.umask)
             change = teams.of_upload(attr, replace(self.change, mode=mode), user_of(txn), is_copied=self.is_copied)

@@ -73,12 +73,16 @@ class Uploaded(NamedTuple):
 
 
 class Copied(NamedTuple):
-    """A range of the file at `place`, which must still be the given inode and version."""
+    """A range of the file at `place`, which must still be the given inode and version.
+
+    If it `is_allowed`, the client's right to read it has been checked apart from its rights for the target.
+    """
 
     place: ByPath
     ino: InodeId
     version: int
     span: range
+    is_allowed: bool = False
 
 
 class Joined(NamedTuple):
@@ -128,7 +132,8 @@ def read_source(txn: ReadTxn, source: Source, target: ByPath, assembled: Assembl
                     f"and ends at {file.size}; send the missing parts, or start the upload again"
                 )
             return Content(size, upload=file)
-        case Copied(place, ino, version, span):
+        case Copied(place, ino, version, span, is_allowed):
+            txn = unrestricted(txn) if is_allowed else txn
             file = place.attr(txn)
             require(user_of(txn), file, READ)
             if (file.ino, file.version) != (ino, version) or not span.start <= span.stop <= file.size:

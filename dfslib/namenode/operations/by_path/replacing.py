@@ -20,7 +20,7 @@ from dfslib.security.acl import team_mode
 from dfslib.security.modes import READ, require
 from dfslib.tree import content, keys, records
 from dfslib.tree.create import DEFAULT_FILE, NewInode, create
-from dfslib.tree.descriptions import OBJECT, PARTS
+from dfslib.tree.descriptions import OBJECT, PARTS, PUBLIC
 from dfslib.tree.keeping import REPLACE
 from dfslib.tree.lookup import Location
 from dfslib.tree.operations.contents import not_a_file
@@ -106,6 +106,6 @@ def _renew(txn: Txn, location: Location, old: Attr, ino: InodeId, now_ns: int) -
     made = create(txn, location.parent, location.name, NewInode(type=FileType.FILE, mode=0, ino=ino), now_ns)
     new = replace(old, ino=made.ino, nlink=1, size=0, allocated=0, capability=b"", project=made.project)
     records.put_attr(txn, new)
-    copy_xattrs(txn, old.ino, new.ino, without=(OBJECT, PARTS))
+    copy_xattrs(txn, old.ino, new.ino, without=(OBJECT, PARTS, PUBLIC))
     move_references(txn, old, new)
     return new

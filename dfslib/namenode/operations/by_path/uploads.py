@@ -14,14 +14,14 @@ from dfslib.errors import DfsError, InvalidArgument
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.changes import PathOperation, Put, Store, Writable
 from dfslib.namenode.operations.by_path.contents import read_source
-from dfslib.namenode.operations.by_path.literal import absolute
+from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.multipart import find_upload
 from dfslib.namenode.operations.by_path.object_access import acl_of_write
-from dfslib.tree import content, projects, records
+from dfslib.tree import buckets, content, projects, records
 from dfslib.tree.operations.operation import Done, unrestricted
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.uploads import UPLOADS_MAX, Target, Upload, begin_upload, end_upload, set_target, unused_allowance
-from dfslib.wire.objects import PART_BYTES_MAX, Multipart, Part
+from dfslib.wire.objects import PART_BYTES_MAX, Acl, Multipart, Part
 
 _MULTIPART_MAX: Final = UPLOADS_MAX * 4 // 5
 """Abandoned multipart uploads stay for a week, and must not keep all other uploads from starting."""
@@ -42,6 +42,8 @@ class BeginUpload(PathOperation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         found = Put(self.place, parents=self.parents, replication=self.replication).check(txn)
+        if self.settings is not None and self.settings.acl is Acl.PUBLIC_READ:
+            buckets.get_settings(txn, get_bucket(txn, self.place.target.bucket).attr.ino).require_public_acls()
         limit = UPLOADS_MAX if self.settings is None else _MULTIPART_MAX
         attr = begin_upload(txn, self.digest, found.replication, now_ns, found.project, limit)
         is_piece = self.settings is None and self.place.target.bucket is not None
