@@ -53,6 +53,13 @@ class _Adapter(HTTPAdapter):
         host, _ = super().build_connection_pool_key_attributes(request, verify, cert)
         return host, {"ssl_context": self._tls.context} if host["scheme"] == "https" else {}
 
+    def close(self) -> None:
+        """Close the pools. urllib3 2 leaves that to the garbage collector, and a traceback can keep them alive."""
+        pools = [self.poolmanager.pools.get(key) for key in self.poolmanager.pools.keys()]  # noqa: SIM118
+        super().close()
+        for pool in filter(None, pools):
+            pool.close()
+
     def cert_verify(self, conn: Any, url: Any, verify: Any, cert: Any) -> None:
         """Skip the certificate setup of `requests`: this adapter's SSL context already has the CAs and client
         certificate.

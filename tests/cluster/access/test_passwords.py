@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import unicodedata
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import parse_qs, urlsplit
@@ -241,3 +242,10 @@ def test_logins_links_and_webdav_locks_survive_a_failover(tmp_path):
             assert admin.log_in(admin.set_password(link, OTHER), OTHER).login
     finally:
         group.stop()
+
+
+def test_closing_a_client_closes_its_socket_while_an_error_is_kept(cluster, root):
+    before = set(os.listdir("/proc/self/fd"))  # noqa: PTH208
+    with HttpNameNode(cluster.url) as dfs, pytest.raises(PermissionError) as refusal:
+        dfs.log_in(new_name(), OTHER)
+    assert set(os.listdir("/proc/self/fd")) <= before, refusal  # noqa: PTH208
