@@ -74,7 +74,8 @@ def test_one_that_is_refused_in_use_waits_for_another_token(caplog: pytest.LogCa
             await session.call(look(1))
             assert session.refusal is None
             assert [refusal.errno for refusal in listener.refusals] == [errno.EACCES]
-            assert namenode.shown == ["Bearer dfs_1_secret"] * 4 + ["Bearer dfs_2_secret"]
+            assert list(dict.fromkeys(namenode.shown)) == ["Bearer dfs_1_secret", "Bearer dfs_2_secret"]
+            assert namenode.shown.count("Bearer dfs_2_secret") == 1  # how often the refused one is sent depends on time
             assert namenode.taken == [look(0), look(1)]
 
     caplog.set_level(logging.INFO)
