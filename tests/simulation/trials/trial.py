@@ -17,6 +17,7 @@ from tests.simulation.harness.operators import Operator
 from tests.simulation.harness.scene import Scene
 from tests.simulation.harness.simulation import Simulation
 from tests.simulation.trials.attributes import compare_attributes
+from tests.simulation.trials.buckets import keep_bucket_versions
 from tests.simulation.trials.capacity import change_capacity
 from tests.simulation.trials.contents import change_contents
 from tests.simulation.trials.erasure import code_cold_data
@@ -182,6 +183,7 @@ TRIALS: Final[dict[str, Callable[[Simulation], Awaitable[None]]]] = {
     "capacity": change_capacity,
     "erasure": code_cold_data,
     "snapshots": keep_snapshots,
+    "buckets": keep_bucket_versions,
 }
 """What a seed may be spent on: all of a trial, that with a group of namenodes, its turns of three mounts alone, or
 the narrow trial in the file of that name."""

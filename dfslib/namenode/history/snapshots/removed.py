@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from heapq import heappop, heappush
-from itertools import groupby, islice
-from operator import attrgetter
+from itertools import islice
 from typing import Final
 
 from dfslib.namenode.history.snapshots.shown import is_no_more_open
@@ -23,6 +22,7 @@ PAUSE_NS: Final = 60 * 10**9
 _EXAMINED_MAX: Final = 20_000
 """Entries that are read to find the start of one run: about 0.1 s of the event loop."""
 _SAMPLED_PAUSE_NS: Final = 3600 * 10**9
+_SKIPPED_MAX: Final = 8
 _STARTS_MAX: Final = 1024
 _LIST_BY_ALL: Final = 0o555
 
@@ -62,7 +62,17 @@ class RemovedTree:
 
 
 def _newest(txn: ReadTxn, directory: Version, after: bytes = b"") -> Iterator[Version]:
-    return (next(same) for _, same in groupby(versions.scan_directory(txn, directory.id, after), attrgetter("name")))
+    """Yield the newest version of each name. In a versioned bucket a name may have too many to read the others."""
+    while True:
+        skipped = 0
+        for version in versions.scan_directory(txn, directory.id, after):
+            if version.name != after:
+                after, skipped = version.name, 0
+                yield version
+            elif (skipped := skipped + 1) > _SKIPPED_MAX:
+                break
+        else:
+            return
 
 
 def _find_start_ns(txn: ReadTxn, top: Version) -> int:
