@@ -187,7 +187,9 @@ def enclosing(txn: ReadTxn, directory: Attr) -> InodeId:
 def paying(txn: ReadTxn, bucket: InodeId, project: InodeId) -> InodeId:
     """Return the project that is charged for the versions in a bucket whose files had the id `project`."""
     directory = records.find_attr(txn, bucket)
-    return (directory and enclosing(txn, directory)) or project
+    if directory is not None and (outer := enclosing(txn, directory)):
+        return outer
+    return project if project and object_index.enclosing(txn, project) == bucket else NO_PROJECT
 
 
 def count_version_bytes(txn: ReadTxn) -> Counter[InodeId]:

@@ -129,7 +129,7 @@ def _require_within_quota(txn: ReadTxn, project: InodeId, named_bytes: int) -> N
     """Raise QuotaExceeded if an upload has got its name without replacing the file whose quota it was using."""
     if (record := find_project(txn, project)) is not None and record.max_bytes is not None:
         named = record.usage.bytes - record.usage.orphan_bytes + record.version_bytes
-        _require(project, "bytes", named_bytes, named, record.max_bytes)
+        _require(project, "bytes", named_bytes, named, record.max_bytes, in_versions=record.version_bytes)
 
 
 def _has_few_orphans(txn: ReadTxn, project: InodeId) -> bool:
@@ -151,7 +151,7 @@ def require_room(txn: ReadTxn, project: InodeId, more: Amount, session: str = ""
     if record.max_bytes is not None and more.bytes and used_bytes + more.bytes > record.max_bytes:
         used_bytes -= uploads.replaced_bytes(txn, project)
     used_files = record.usage.files + sum(grant.pending.files for one, grant in grants.items() if one != session)
-    _require(project, "bytes", more.bytes, used_bytes, record.max_bytes, charged)
+    _require(project, "bytes", more.bytes, used_bytes, record.max_bytes, charged, record.version_bytes)
     _require(project, "files", more.files, used_files, record.max_files)
     return UNLIMITED if record.max_bytes is None else max(0, record.max_bytes - used_bytes)
 
@@ -173,10 +173,14 @@ def require_room_for_snapshot(txn: ReadTxn, project: InodeId, *, is_for_rollback
         raise error
 
 
-def _require(project: InodeId, unit: str, more: int, used: int, limit: int | None, in_snapshots: int = 0) -> None:
+def _require(
+    project: InodeId, unit: str, more: int, used: int, limit: int | None, in_snapshots: int = 0, in_versions: int = 0
+) -> None:
     if more and limit is not None and used + more > limit:
         advice = "delete files, or have an administrator raise the quota"
-        if in_snapshots:
+        if in_versions > in_snapshots:
+            advice = f"old S3 versions hold {in_versions:,} of them: delete some by their ids, or raise the quota"
+        elif in_snapshots:
             advice = (
                 f"its snapshots hold {in_snapshots:,} of them: have an administrator delete some or raise the quota"
             )

@@ -377,6 +377,8 @@ class LeasedKeys:
             return None
         if key[:2] in (keys.CHANGING, keys.SHARED):
             return None  # a changing project is not leased, and the namenode updates shared files during the flush
+        if key == keys.VERSIONED:
+            return None  # a versioned bucket is not leased
         if key[:1] == keys.SHARED_NAMES:
             return None  # the namenode updates them during the flush
         if key[:2] in (keys.RECOPIED, keys.IMMUTABLES):

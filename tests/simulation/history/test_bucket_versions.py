@@ -8,7 +8,7 @@ from asyncio import sleep
 
 import pytest
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, NotPermitted
 from dfslib.model import ROOT
 from tests.simulation.harness.clients import Missing, close
 from tests.simulation.harness.cluster import Mount
@@ -16,6 +16,7 @@ from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.s3_client import S3Bucket
 from tests.simulation.harness.scenario import scenario
 from tests.simulation.history.test_mount_versions import create
+from tests.stale import again_where_stale
 
 
 async def begin(scene):
@@ -36,8 +37,15 @@ async def begin(scene):
     return mount.vfs, run, top, bucket
 
 
-async def write(vfs, ino, data, flags=0):
-    opened = await vfs.open(caller(), ino, os.O_WRONLY | flags)
+async def open_key(vfs, top, flags=0):
+    async def attempt():
+        return await vfs.open(caller(), (await vfs.lookup(caller(), top, b"k")).ino, os.O_WRONLY | flags)
+
+    return await again_where_stale(attempt)
+
+
+async def write(vfs, top, data, flags=0):
+    opened = await open_key(vfs, top, flags)
     await vfs.write(caller(), opened.handle, 0, data, append=False)
     await close(vfs, opened.handle)
 
@@ -50,8 +58,8 @@ async def test_every_delete_and_replacement_on_a_mount_is_a_version(scene):
     async def work():
         for number in range(20):
             await vfs.unlink(caller(), top, b"early%d" % number)
-        ino = await create(vfs, top, b"k", b"one")
-        await write(vfs, ino, b"two", os.O_TRUNC)
+        await create(vfs, top, b"k", b"one")
+        await write(vfs, top, b"two", os.O_TRUNC)
         await create(vfs, top, b"new", b"three")
         await vfs.rename(caller(), top, b"new", top, b"k", 0)
         inner = (await vfs.mkdir(caller(), top, b"inner", 0o777)).ino
@@ -71,16 +79,15 @@ async def test_every_delete_and_replacement_on_a_mount_is_a_version(scene):
 async def test_a_write_in_place_never_changes_the_bytes_of_an_id(scene):
     vfs, run, top, bucket = await begin(scene)
     whole = await bucket.put("k", b"aaaa")
-    ino = (await run(vfs.lookup(caller(), top, b"k"))).ino
-    await run(write(vfs, ino, b"b"))
+    await run(write(vfs, top, b"b"))
     draft, _ = await bucket.get("k")
-    await run(write(vfs, ino, b"c"))
+    await run(write(vfs, top, b"c"))
     settled, _ = await bucket.get("k")
     with pytest.raises(Missing):
         await bucket.get("k", draft)
     await sleep(61)
-    opened = await run(vfs.open(caller(), ino, os.O_WRONLY))
-    await run(write(vfs, ino, b"d"))
+    opened = await run(open_key(vfs, top))
+    await run(write(vfs, top, b"d"))
     removed, _ = await bucket.get("k")
     await bucket.delete("k")
     await run(vfs.write(caller(), opened.handle, 0, b"e", append=False))
@@ -112,3 +119,18 @@ async def test_hard_links_and_directory_renames_get_exdev(scene):
 
     await run(work())
     assert await scene.is_healthy()
+
+
+@scenario(1)
+async def test_a_mount_cannot_remove_a_bucket_that_has_versions(scene):
+    vfs, run, top, bucket = await begin(scene)
+
+    async def work():
+        for number in range(20):
+            await vfs.unlink(caller(), top, b"early%d" % number)
+            await create(vfs, ROOT, b"beside%d" % number, b"")  # so that it may get a lease on the parent
+        with pytest.raises(NotPermitted):
+            await vfs.rmdir(caller(), ROOT, b"d")
+
+    await run(work())
+    assert len(await bucket.versions()) == 40
