@@ -103,8 +103,13 @@ class BucketWorld(World):
         await self.run(Call(lambda txn: results.append(fn(txn)) or self.require_bucket(txn)), emptied)
         return results[-1] if results and self.has_succeeded else None
 
+    @property
+    def has_versions(self):
+        return self.status is not None and any(self.expected.values())
+
     def require_bucket(self, txn):
-        if self.status is None and buckets.find_bucket(txn, BUCKET) is None:
+        """Keep the bucket while nothing else refuses its removal."""
+        if not self.has_versions and buckets.find_bucket(txn, BUCKET) is None:
             raise Exists
 
     async def run(self, operation, emptied=0):
@@ -165,7 +170,7 @@ class BucketWorld(World):
 
     async def move(self):
         source, (target, _) = self.pick(*FileType)[0], self.pick(FileType.DIRECTORY)
-        if self.status is not None and len(self.copy_of(source)) < 20:
+        if self.has_versions and len(self.copy_of(source)) < 20:
             await self.run(Move(by_names(source), by_names((*target, self.dice.choice(NAMES)))))
 
     async def empty(self):
@@ -201,6 +206,14 @@ class BucketWorld(World):
         position = await self.change(partial(step, None))
         while position is not None:
             position = await self.change(partial(step, position))
+
+    async def purge(self):
+        """It may take any version but a current file."""
+        self.compare_listing()
+        await super().purge()
+        left = {(one.listed.key, one.id) for one in self.listed()}
+        for key, some in self.expected.items():
+            some[:] = [one for one in some if (key, one.id) in left or (one is some[0] and one.held)]
 
     async def wait(self, hours=30):
         for _ in range(hours // 2):
@@ -267,7 +280,7 @@ async def story(world, steps, with_projects):
         world.create: 8, world.write: 14, world.cut: 4, world.change_names: 10, world.change_attributes: 2,
         world.put: 10, world.delete: 5, world.delete_version: 6, world.move: 3, world.empty: 3, world.configure: 1.5,
         world.background: 14, world.take: 2, world.remove: 2, world.roll_back: 0.5, world.verify: 2, world.wait: 0.7,
-        world.change_projects: 3 * with_projects, world.mark: 5 * with_projects,
+        world.purge: 1, world.change_projects: 3 * with_projects, world.mark: 5 * with_projects,
     }  # fmt: skip
     for act in world.dice.choices(list(weights), list(weights.values()), k=steps):
         await act()

@@ -54,8 +54,10 @@ class Content(msgspec.Struct, frozen=True):
         """Leave the content to the garbage collector, because it is not needed after all."""
         for block in self.blocks:
             extents.add_block(txn, block)
-        for upload in filter(None, (self.upload and self.upload.ino, self.ends)):
-            end_upload(txn, upload)
+        if self.upload is not None:
+            end_upload(txn, self.upload.ino)
+        if self.ends is not None:
+            end_upload(txn, self.ends)
 
     def as_extents(self, txn: ReadTxn) -> Content:
         """Return the same content without `upload`, for a write into an existing file."""
