@@ -2,13 +2,15 @@
 ARG BASE_IMAGE=python:3.12-slim-bookworm
 
 FROM ${BASE_IMAGE} AS build
-# One virtual environment, exactly as locked. The final image omits pip, compilers, source maps and syntax colouring.
+# One virtual environment, exactly as locked. The final image omits pip, compilers, source maps, syntax colouring,
+# and boto3's descriptions of services other than S3.
 RUN python3 -m venv /opt/dfs
 COPY requirements/runtime.lock /tmp/runtime.lock
 RUN /opt/dfs/bin/python -m pip install --no-cache-dir --disable-pip-version-check --no-compile \
         --require-hashes -r /tmp/runtime.lock \
     && /opt/dfs/bin/python -m pip uninstall -y --quiet pygments setuptools pip \
     && find /opt/dfs -name '*.map' -path '*/swagger_ui_bundle/*' -delete \
+    && find /opt/dfs/lib/*/site-packages/boto*/data -mindepth 1 -maxdepth 1 -type d ! -name s3 -exec rm -r {} + \
     && find /opt/dfs -depth -name __pycache__ -type d -exec rm -r {} +
 COPY server.py dfs.py name_node.py data_node.py export_node.py s3_node.py webdav_node.py http_client.py /opt/dfs/app/
 COPY dfs /opt/dfs/app/dfs

@@ -1,4 +1,5 @@
 # The PyInstaller specification that build.py uses. It describes the directory that the executable unpacks.
+import re
 from importlib.metadata import files
 
 from PyInstaller.utils.hooks import collect_data_files, collect_submodules
@@ -19,6 +20,8 @@ analysis = Analysis(
         "setuptools", "tkinter",
     ],
 )
+# Of the 400 services that botocore describes, `dfs s3 import` needs one.
+analysis.datas = [one for one in analysis.datas if not re.match(r"boto(3|core)/data/(?!s3/)[^/]+/", one[0])]
 everything = analysis.scripts + analysis.pure + analysis.binaries + analysis.datas
 write_licenses([source for _, source, _ in everything], LICENSES)
 program = EXE(PYZ(analysis.pure), analysis.scripts, exclude_binaries=True, name="dfs", strip=True)

@@ -16,6 +16,7 @@ _PACKAGES: Final = {
     "server": ("argon2", "crc32c", "lmdb", "prometheus_client"),
     "mount": ("crc32c",),
     "ca": ("cryptography",),
+    "import": ("boto3",),
 }
 """Packages that indicate whether an extra is installed. pyproject.toml has the full lists."""
 

@@ -1,4 +1,4 @@
-"""The `dfs s3` command: run an S3 gateway, and manage its keys and buckets."""
+"""The `dfs s3` command: run an S3 gateway, manage its keys and buckets, and import buckets."""
 
 from __future__ import annotations
 
@@ -7,15 +7,14 @@ import errno
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from dfslib.cli import tokens
+from dfslib.cli import s3_bucket, s3_import, tokens
 from dfslib.cli.arguments import local_path, nonempty, whole_number
 from dfslib.cli.command import Command, add_json
+from dfslib.cli.commands import require_extra
 from dfslib.cli.invocation import Invocation, UsageError
 from dfslib.cli.key_options import add_key_options
-from dfslib.cli.paths import remote_path
 from dfslib.cli.quoting import on_one_line
 from dfslib.cli.servers import CLASSES, LOOPBACK, S3_PORT_OFFSET, serve_gateway
-from dfslib.cli.tables import align
 from dfslib.cli.user_login import read_secret
 from dfslib.server_urls import DEFAULT_PORT
 
@@ -79,80 +78,64 @@ def _remove_key(args: argparse.Namespace, invocation: Invocation) -> None:
         invocation.line(f"revoked: {access_key}")
 
 
-def _list_buckets(args: argparse.Namespace, invocation: Invocation) -> None:
-    buckets = invocation.namenode.buckets()
-    if args.json:
-        invocation.json([bucket.as_json() for bucket in buckets])
-    elif not buckets:
-        invocation.line("there are no buckets")
-    else:
-        rows = [[one.name, "public" if one.public else "private", on_one_line(one.path)] for one in buckets]
-        invocation.lines(align([["NAME", "ACCESS", "PATH"], *rows], "lll"))
+def _import(args: argparse.Namespace, invocation: Invocation) -> None:
+    require_extra("s3 import", "import")
+    s3_import.run(args, invocation)
 
 
-def _link(args: argparse.Namespace, invocation: Invocation) -> None:
-    bucket = invocation.namenode.link_bucket(args.target, args.directory)
-    if args.json:
-        invocation.json(bucket.as_json())
-        return
-    note = "; it is public, as the directory is under another name" if bucket.public else ""
-    invocation.line(f"bucket {bucket.name} is {on_one_line(bucket.path)}{note}")
+class _Suggestions(tuple[str, ...]):
+    """Choices that the shell completes, but that argparse does not enforce: `import` has a URL in their place."""
 
+    __slots__ = ()
 
-def _unlink(args: argparse.Namespace, invocation: Invocation) -> None:
-    invocation.namenode.unlink_bucket(args.target)
-    if args.json:
-        invocation.json({"unlinked": args.target})
-    else:
-        invocation.line(f"unlinked: {args.target}; its files stay")
-
-
-def _set_public(args: argparse.Namespace, invocation: Invocation) -> None:
-    bucket = invocation.namenode.set_bucket_public(args.target, not args.off)
-    if args.json:
-        invocation.json(bucket.as_json())
-    elif bucket.public:
-        invocation.line(f"bucket {bucket.name} is public: anyone can read its world-readable files without a key")
-    else:
-        invocation.line(f"bucket {bucket.name} is private")
+    def __contains__(self, _word: object) -> bool:
+        return True
 
 
 class _Action(NamedTuple):
+    """An operand in brackets is optional, and one with `...` can be repeated."""
+
     run: Callable[[argparse.Namespace, Invocation], None]
     operands: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
 
 
 _ADMIN: Final = ("data_dir", "secret_file", "json")
+_SETTING: Final = ("off", *_ADMIN)
 _ACTIONS: Final = {
     "serve": _Action(_serve, (), ("host", "port", "namenode", "data_dir", "secret_file")),
     "key create": _Action(_create_key, (), ("path", *tokens.CREATE_OPTIONS, *_ADMIN)),
     "key import": _Action(_create_key, ("ACCESS_KEY",), ("path", *tokens.CREATE_OPTIONS, *_ADMIN)),
     "key ls": _Action(_list_keys, (), _ADMIN),
     "key rm": _Action(_remove_key, ("ACCESS_KEY",), _ADMIN),
-    "bucket ls": _Action(_list_buckets, (), _ADMIN),
-    "bucket link": _Action(_link, ("NAME", "DIR"), _ADMIN),
-    "bucket unlink": _Action(_unlink, ("NAME",), _ADMIN),
-    "bucket public": _Action(_set_public, ("NAME",), ("off", *_ADMIN)),
+    "bucket ls": _Action(s3_bucket.list_buckets, (), _ADMIN),
+    "bucket create": _Action(s3_bucket.create, ("NAME",), ("versioning", "lock", "governance", "compliance", *_ADMIN)),
+    "bucket show": _Action(s3_bucket.show, ("NAME",), _ADMIN),
+    "bucket rm": _Action(s3_bucket.remove, ("NAME",), _ADMIN),
+    "bucket link": _Action(s3_bucket.link, ("NAME", "DIR"), _ADMIN),
+    "bucket unlink": _Action(s3_bucket.unlink, ("NAME",), _ADMIN),
+    "bucket public": _Action(s3_bucket.set_public, ("NAME", "[PREFIX]"), _SETTING),
+    "bucket versioning": _Action(s3_bucket.set_versioning, ("NAME", "on|off"), _ADMIN),
+    "bucket lock": _Action(s3_bucket.set_lock, ("NAME",), ("governance", "compliance", *_SETTING)),
+    "bucket lifecycle": _Action(s3_bucket.set_lifecycle, ("NAME", "[FILE]"), (*s3_bucket.RULE_OPTIONS, *_SETTING)),
+    "bucket policy": _Action(s3_bucket.set_policy, ("NAME", "[FILE]"), _SETTING),
+    "bucket cors": _Action(s3_bucket.set_cors, ("NAME", "[FILE]"), ("origin", "methods", *_SETTING)),
+    "bucket tags": _Action(s3_bucket.set_tags, ("NAME", "[KEY=VALUE...]"), _SETTING),
+    "import": _Action(_import, ("URL", "[BUCKET...]"), (*s3_import.OPTIONS, *_ADMIN)),
 }
 _OPTIONS: Final = sorted({option for action in _ACTIONS.values() for option in action.options})
 
 
 def _configure(parser: argparse.ArgumentParser) -> None:
     topics = tuple(dict.fromkeys(name.partition(" ")[0] for name in _ACTIONS))
-    actions = tuple(dict.fromkeys(name.partition(" ")[2] for name in _ACTIONS if " " in name))
+    actions = _Suggestions(dict.fromkeys(name.partition(" ")[2] for name in _ACTIONS if " " in name))
     parser.add_argument("topic", choices=topics, metavar="|".join(topics), help="see the examples")
-    parser.add_argument(
-        "action",
-        nargs="?",
-        choices=actions,
-        metavar="ACTION",
-        help="key: create, import, ls, rm; bucket: ls, link, unlink, public",
-    )
+    parser.add_argument("action", nargs="?", choices=actions, metavar="ACTION", help="for import, the source's URL")
     parser.add_argument("target", metavar="NAME", nargs="?", type=nonempty, help="a bucket's name, or an access key")
-    parser.add_argument("directory", metavar="DIR", nargs="?", type=remote_path, help="link: an existing directory")
+    parser.add_argument("more", metavar="ARGUMENT", nargs="*", type=nonempty, help="see the examples")
     tokens.add_create_options(parser, "key")
-    parser.add_argument("--off", action="store_true", help="public: make the bucket private again")
+    s3_bucket.add_options(parser)
+    s3_import.add_options(parser)
     parser.add_argument(
         "--host", type=nonempty, help=f"serve: listen address; 0.0.0.0 means all (default: DFS_HOST, or {LOOPBACK})"
     )
@@ -171,12 +154,15 @@ def _configure(parser: argparse.ArgumentParser) -> None:
 
 
 def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    name = " ".join(filter(None, (args.topic, args.action)))
+    words = [word for word in (args.topic, args.action, args.target, *args.more) if word is not None]
+    name = " ".join(words[: 1 if args.topic in _ACTIONS else 2])
     if (action := _ACTIONS.get(name)) is None:
-        known = [" ".join((one, *_ACTIONS[one].operands)) for one in _ACTIONS if one.startswith(args.topic)]
-        raise UsageError(f"usage: dfs s3 {' | '.join(known)}")
-    if sum(operand is not None for operand in (args.target, args.directory)) != len(action.operands):
-        raise UsageError(f"usage: dfs s3 {' '.join((name, *action.operands))}")
+        known = [one.partition(" ")[2] for one in _ACTIONS if one.startswith(args.topic)]
+        raise UsageError(f"usage: dfs s3 {args.topic} {'|'.join(known)}; `dfs s3 --help` has examples")
+    count, operands = len(words) - len(name.split()), action.operands
+    has_too_many = count > len(operands) and not any("..." in one for one in operands)
+    if has_too_many or count < sum(not one.startswith("[") for one in operands):
+        raise UsageError(f"usage: dfs s3 {' '.join((name, *operands))}")
     for option in _OPTIONS:
         if option not in action.options and (value := getattr(args, option)) is not None and value is not False:
             flag = value if option == "rights" else option.replace("_", "-")
@@ -195,13 +181,23 @@ COMMAND = Command(
   dfs s3 key import ACCESS_KEY < secret.txt     keep a key from another server; takes the options of create
   dfs s3 key ls
   dfs s3 key rm DFS3F2A77C1
+  dfs s3 bucket create photos --versioning      also: ls, show NAME, rm NAME
   dfs s3 bucket link photos /home/ann/photos    serve an existing directory as a bucket
   dfs s3 bucket unlink photos                   the files stay
-  dfs s3 bucket public site                     anyone may read its world-readable files; --off ends that
-  dfs s3 bucket ls
+  dfs s3 bucket public site                     anyone may list and read its world-readable files; --off ends that
+  dfs s3 bucket public shop images              anyone may read images/, but not list it
+  dfs s3 bucket versioning photos on
+  dfs s3 bucket lock backups --governance 30d   object lock, which is permanent, with a default retention
+  dfs s3 bucket lifecycle logs --prefix tmp/ --expire 7d --id tmp
+  dfs s3 bucket policy shop policy.json         without a FILE, print it; the same for lifecycle and cors
+  dfs s3 bucket cors shop --origin https://shop.example.org --methods GET,PUT
+  dfs s3 bucket tags shop team=web
+  dfs s3 import http://minio:9000               all buckets, with the key in AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY
+  dfs s3 import http://minio:9000 photos --access-key admin     asks for the secret
 
 A bucket is a directory in /buckets, or a linked directory. A key is a token that only S3 gateways accept, so
-`dfs token` lists and revokes it too. Keys, links and public access need an admin token.""",
+`dfs token` lists and revokes it too. Keys, links, public access and imports need an admin token. Run an import
+again to resume it or to catch up. It lists what it could not carry over, and then exits with status 1.""",
     configure=_configure,
     run=_run,
 )

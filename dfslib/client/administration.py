@@ -24,7 +24,6 @@ from dfslib.client.remote_paths import RemotePath
 from dfslib.client.results import (
     BackupInfo,
     Balance,
-    BucketInfo,
     ClusterStatus,
     DiskUsage,
     ErasurePolicy,
@@ -398,6 +397,7 @@ class Administration:
 
         `rights` is `ro` or `rw`. If NAME is a linked bucket, the path `/buckets/NAME` means its directory. With
         `access_key` and `secret_key`, that key is imported; FileExistsError is raised if the cluster has it.
+        A key may have `admin` rights if its `ttl_s` is at most a day.
         """
         if (access_key is None) != (secret_key is None):
             raise ValueError("pass both access_key and secret_key, or neither")
@@ -448,30 +448,6 @@ class Administration:
         """Remove a share link by its id or URL. Raises FileNotFoundError if there is none."""
         name = share_id(link)
         self.transport.send(admin_request("DELETE", routes.SHARES, query(id=name), name, done_codes=GONE))
-
-    def buckets(self) -> list[BucketInfo]:
-        """List the S3 buckets in name order."""
-        found: list[BucketInfo] = []
-        after = None
-        while True:
-            page = self.transport.call(admin_request("GET", routes.S3_BUCKETS, query(after=after)), dict)
-            found += result_of(page["buckets"], list[BucketInfo])
-            if (after := page.get("next")) is None:
-                return found
-
-    def link_bucket(self, name: str, path: RemotePath) -> BucketInfo:
-        """Serve an existing directory as the S3 bucket `name`. Raises FileExistsError if the name is in use."""
-        text = query(bucket=name, path=remote_paths.absolute(path))
-        return self.transport.call(admin_request("PUT", routes.S3_BUCKETS, text, f"{name} -> {path!s}"), BucketInfo)
-
-    def unlink_bucket(self, name: str) -> None:
-        """Remove the name of a linked bucket. Its directory and files stay."""
-        self.transport.send(admin_request("DELETE", routes.S3_BUCKETS, query(bucket=name), name, done_codes=GONE))
-
-    def set_bucket_public(self, name: str, public: bool = True) -> BucketInfo:
-        """Let anyone read the world-readable files of a bucket without a key, or with `public=False` end that."""
-        text = query(bucket=name, public="true" if public else "false")
-        return self.transport.call(admin_request("POST", routes.S3_BUCKETS, text, name), BucketInfo)
 
     def _cluster(self, request: HttpRequest) -> ClusterStatus:
         return status_of(self.transport.call(request, dict))

@@ -8,6 +8,8 @@ from dfslib.client.namenode import HttpNameNode
 from dfslib.client.path import DfsPath
 from dfslib.client.results import (
     BackupInfo,
+    BucketDetails,
+    BucketInfo,
     ClusterHealth,
     ClusterStatus,
     DatanodeInfo,
@@ -32,10 +34,13 @@ from dfslib.client.results import (
     VolumeInfo,
     VolumeUser,
 )
+from dfslib.client.s3_import.report import ImportIncomplete, ImportProblem, ImportReport
 from dfslib.client.watching import Event
 
 __all__ = [
     "BackupInfo",
+    "BucketDetails",
+    "BucketInfo",
     "ClusterHealth",
     "ClusterStatus",
     "DatanodeInfo",
@@ -50,6 +55,9 @@ __all__ = [
     "Health",
     "HttpDataNode",
     "HttpNameNode",
+    "ImportIncomplete",
+    "ImportProblem",
+    "ImportReport",
     "LoginInfo",
     "MetadataState",
     "Problem",

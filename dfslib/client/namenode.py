@@ -8,13 +8,14 @@ import hashlib
 import io
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 
 from dfslib.client import file_objects, remote_paths
 from dfslib.client.administration import Administration
 from dfslib.client.bodies import Body, Data, Sent
+from dfslib.client.buckets import Buckets
 from dfslib.client.content import ContentChanged, RemoteContent
 from dfslib.client.copying import check_not_inside, copy_file, rename
 from dfslib.client.entry import Entry, Scan
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     import requests
 
     from dfslib.client.checking import Checker
+    from dfslib.client.s3_import.report import ImportProblem, ImportReport
     from dfslib.client.trees.carrying import Summary
     from dfslib.client.watching import Watch
 
@@ -49,7 +51,7 @@ _READ_AGAIN_MAX = 10
 """How often `cat` restarts if the file is replaced while it is being read."""
 
 
-class HttpNameNode(Administration, Snapshots, Users, Volumes):
+class HttpNameNode(Administration, Buckets, Snapshots, Users, Volumes):
     """A client for the DFS cluster whose namenode is at `url`.
 
     Paths are strings, bytes or path objects; the leading slash is optional, and strings are encoded with `os.fsencode`.
@@ -110,6 +112,38 @@ class HttpNameNode(Administration, Snapshots, Users, Volumes):
         from dfslib.client.checking import Checker  # imported on demand, for a fast start
 
         return Checker(self.operations)
+
+    def import_s3(
+        self, url: str, buckets: str | Iterable[str] | Mapping[str, str] = (), *, access_key: str | None = None,
+        secret_key: str | None = None, region: str | None = None, gateway: str | None = None, check: bool = False,
+        quick: bool = False, delete: bool = False, merge: bool = False, decrypt: bool = False, jobs: int = JOBS,
+        rate_bytes_s: int | None = None, progress: Progress | None = None,
+        on_problem: Callable[[ImportProblem], None] | None = None,
+    ) -> ImportReport:  # fmt: skip
+        """Copy `buckets`, or all, from the S3 server at `url`, with versions and settings. Needs `dfs[import]`.
+
+        Calling it again resumes and catches up. If something was not carried over, it raises ImportIncomplete at the
+        end, unless `on_problem` has received that.
+
+        - `buckets`: names, or a mapping to their names in DFS.
+        - `access_key`, `secret_key`: the source's key. Default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+        - `gateway`: the URL of this cluster's S3 gateway, if it is not on the namenode's host.
+        - `check`: change nothing, and compare every byte.
+        - `quick`: do not look for changed tags, locks and headers of the versions that DFS has.
+        - `delete`: delete the objects and versions that only DFS has.
+        - `merge`: accept a bucket that has other objects or rules.
+        - `decrypt`: store encrypted objects although the cluster's disks are not declared to be encrypted.
+        - `progress`: called with the bytes done, the bytes found so far and the key, for each bucket in turn.
+        """
+        from importlib.util import find_spec
+
+        if find_spec("boto3") is None:
+            raise OSError(errno.ENOPKG, "import_s3 needs boto3, which is not installed: pip install 'dfs[import]'")
+        from dfslib.client.s3_import.buckets import import_buckets  # boto3 takes 0.2 s to import
+        from dfslib.client.s3_import.report import ImportOptions, SourceKey
+
+        options = ImportOptions(check, quick, delete, merge, decrypt, jobs, rate_bytes_s, progress, on_problem)
+        return import_buckets(self, url, SourceKey(access_key, secret_key, region), buckets, gateway, options)
 
     # Attributes and names
 

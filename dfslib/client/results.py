@@ -835,13 +835,21 @@ class NewShare(ShareInfo, frozen=True):
 class BucketInfo(Result, frozen=True):
     """An S3 bucket. `path` is its directory, which is `/buckets/NAME` unless the bucket is `linked`.
 
-    If it is `public`, anyone can read its world-readable files through a gateway without a key.
+    If it is `public`, anyone can read its world-readable files through a gateway without a key. `settings` names
+    those that it has, such as `policy`.
     """
 
     name: str
     path: str
     linked: bool
     public: bool
+    settings: tuple[str, ...] = ()
+
+
+class BucketDetails(BucketInfo, frozen=True):
+    """A bucket with the values of its settings, as `configure_bucket` takes them."""
+
+    config: dict[str, Any] = {}
 
 
 class Schedule(Result, frozen=True):

@@ -14,7 +14,8 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from dfslib.wire import balance, logins, messages, routes, schedules, snapshots, trees, users, volumes
-from dfslib.wire.buckets import BucketBody, BucketsBody
+from dfslib.wire.bucket_config import BucketConfig
+from dfslib.wire.buckets import BucketBody, BucketDetailsBody, BucketsBody
 from dfslib.wire.erasure import ErasureBody, ErasurePolicyBody
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
@@ -132,6 +133,7 @@ PARAMETERS: Final = {
     "path": Parameter("path", "a directory with everything below it, by default `/`; or what a link shares"),
     "page": Parameter("text", "the page's path in the browser when behind a proxy, ending in a slash"),
     "parents": Parameter("flag", "create missing parent directories"),
+    "prefix": Parameter("text", "a directory in the bucket, which anyone may then read but not list"),
     "public": Parameter("flag", "let anyone read the bucket's world-readable files without a key"),
     "recursive": Parameter("flag", "remove a directory with its contents"),
     "redirect": Parameter("flag", "`false`: return the URL with status 200 instead of redirecting"),
@@ -165,6 +167,7 @@ _VOLUME: Final = f"{routes.VOLUMES}/{{volume}}"
 _SHARED: Final = f"{routes.SHARED}/{{link}}/{{path}}"
 _GET: Final = ("redirect", "follow", "limit", "after", "op", "download", "archive")
 _ATTR: Final = messages.AttrBody
+_BUCKET_CONFIG: Final = BucketConfig(tags={"team": "web"})
 _MADE: Final = (201, 200)
 _CLUSTER: Final = messages.ClusterBody
 
@@ -696,7 +699,27 @@ ENDPOINTS: Final = (
     Endpoint(
         Who.ADMIN, "DELETE", routes.S3_BUCKETS, "Unlink a bucket; its files stay", None, ("bucket",), statuses=(204,)
     ),
-    Endpoint(Who.ADMIN, "POST", routes.S3_BUCKETS, "Make a bucket public or private", BucketBody, ("bucket", "public")),
+    Endpoint(
+        Who.ADMIN,
+        "POST",
+        routes.S3_BUCKETS,
+        "Make a bucket or a prefix public or private",
+        BucketBody,
+        ("bucket", "public", "prefix"),
+    ),
+    Endpoint(Who.CLIENT, "GET", routes.S3_BUCKET, "Get a bucket with its configuration", BucketDetailsBody),
+    Endpoint(
+        Who.CLIENT, "PUT", routes.S3_BUCKET, "Create a bucket", BucketDetailsBody, body=_BUCKET_CONFIG, statuses=(201,)
+    ),
+    Endpoint(
+        Who.CLIENT,
+        "PATCH",
+        routes.S3_BUCKET,
+        "Replace the settings that the body names; null removes one",
+        BucketDetailsBody,
+        body=_BUCKET_CONFIG,
+    ),
+    Endpoint(Who.CLIENT, "DELETE", routes.S3_BUCKET, "Remove an empty bucket", None, statuses=(204,)),
     Endpoint(Who.OPEN, "GET", routes.LOGIN, "Describe the caller's token, or why it is not valid", LoginBody),
     Endpoint(
         Who.OPEN,

@@ -7,6 +7,10 @@ from typing import Final
 
 import msgspec
 
+from dfslib.wire.bucket_config import BucketConfig
+
+ADMIN_KEY_TTL_MAX_S: Final = 86400
+"""The longest life of an S3 key with admin rights, which an import needs to set the ids and times of versions."""
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _FORBIDDEN: Final = re.compile(r"\.\.|\.-|-\.|^\d+\.\d+\.\d+\.\d+$")
 NAME_RULE: Final = (
@@ -23,13 +27,21 @@ def is_bucket_name(name: str) -> bool:
 class BucketBody(msgspec.Struct, frozen=True, kw_only=True):
     """An S3 bucket. `path` is its directory, which is `/buckets/NAME` unless the bucket is `linked`.
 
-    If it is `public`, anyone can read its world-readable files through a gateway without a key.
+    If it is `public`, anyone can read its world-readable files through a gateway without a key. `settings` names
+    the fields of its configuration that are set.
     """
 
     name: str
     path: str
     linked: bool
     public: bool
+    settings: list[str]
+
+
+class BucketDetailsBody(BucketBody, frozen=True, kw_only=True):
+    """An S3 bucket with its configuration."""
+
+    config: BucketConfig
 
 
 class BucketsBody(msgspec.Struct, frozen=True):

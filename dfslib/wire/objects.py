@@ -30,6 +30,13 @@ NONCE_BYTES: Final = 16
 FINDS_MAX: Final = 64
 PIN_S: Final = 60.0
 NULL_VERSION: Final = "null"
+ORIGINAL_ID_HEADER: Final = "x-amz-dfs-version-id"
+ORIGINAL_TIME_HEADER: Final = "x-amz-dfs-time-ns"
+"""The fields of `Original` in a request to a gateway. Headers with this prefix must be signed."""
+CONTENT_HEADERS: Final = frozenset(
+    {"cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"}
+)
+"""The standard headers that are stored with an object."""
 VERSION_ID_PATTERN: Final = r"\A[A-Za-z0-9._~+/=-]{1,128}\Z"
 
 Offset = Annotated[int, msgspec.Meta(ge=0, le=FILE_SIZE_MAX)]

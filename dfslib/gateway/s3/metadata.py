@@ -17,11 +17,8 @@ from dfslib.gateway.s3.documents import OWNER_ID, malformed
 from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import is_utf8, to_bytes
 from dfslib.wire.conditions import Conditions, Selected
-from dfslib.wire.objects import UNGUARDED, Description, Found, Guard
+from dfslib.wire.objects import CONTENT_HEADERS, UNGUARDED, Description, Found, Guard
 
-CONTENT_HEADERS: Final = frozenset(
-    {"cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires"}
-)
 _USER: Final = "x-amz-meta-"
 _USER_BYTES_MAX: Final = 8 << 10
 """For all stored headers together. S3 allows 2 KiB of user metadata in 8 KiB of headers."""

@@ -20,7 +20,7 @@ from dfslib.gateway.s3.documents import OWNER, document, element, fields, malfor
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.reading import part_number
 from dfslib.gateway.s3.request import Request, check_key, parse_number, to_text
-from dfslib.gateway.s3.versioning import new_version_headers
+from dfslib.gateway.s3.versioning import new_version_headers, original_of
 from dfslib.gateway.s3.writing import COPY_SOURCE, checksum_fields, checksum_of, with_source
 from dfslib.model import InodeId
 from dfslib.wire import objects as wire
@@ -175,7 +175,8 @@ async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> tu
     joined = wire.Joined(
         upload, version, [part.number for part in parts], PartList([part.size for part in parts], sums)
     )
-    put = wire.Put(request.name, joined, description, metadata.write_guard(request.headers), acl=settings.acl)
+    guard = metadata.write_guard(request.headers)
+    put = wire.Put(request.name, joined, description, guard, acl=settings.acl, original=original_of(request))
     return description, await cluster.namenode.call(request.caller, put, Written, is_long=True)
 
 

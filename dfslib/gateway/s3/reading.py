@@ -14,7 +14,6 @@ from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import document, element, fields, joined
 from dfslib.gateway.s3.errors import S3Error
 from dfslib.gateway.s3.metadata import (
-    CONTENT_HEADERS,
     as_ascii,
     checksum_headers,
     conditions_of,
@@ -26,7 +25,7 @@ from dfslib.gateway.s3.versioning import version_headers
 from dfslib.model import FILE_SIZE_MAX
 from dfslib.wire.conditions import http_date, range_applies
 from dfslib.wire.content_types import content_type
-from dfslib.wire.objects import PARTS_MAX, Find, Found, PartList
+from dfslib.wire.objects import CONTENT_HEADERS, PARTS_MAX, Find, Found, PartList
 from dfslib.wire.ranges import ByteRange, parse_ranges
 
 _RANGE: Final = re.compile(r"bytes=(\d{0,30})-(\d{0,30})", re.ASCII | re.IGNORECASE)

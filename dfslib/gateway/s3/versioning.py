@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import msgspec
 from aiohttp import web
 
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3.bodies import read_document
 from dfslib.gateway.s3.configuration import get_config, set_config
 from dfslib.gateway.s3.documents import document, fields, malformed
-from dfslib.gateway.s3.errors import not_implemented
+from dfslib.gateway.s3.errors import S3Error, not_implemented
 from dfslib.gateway.s3.request import Request
 from dfslib.wire.bucket_config import Versioning
-from dfslib.wire.objects import NULL_VERSION, Found, Written
+from dfslib.wire.objects import NULL_VERSION, ORIGINAL_ID_HEADER, ORIGINAL_TIME_HEADER, Found, Original, Written
 
 
 async def get_versioning(cluster: Cluster, request: Request) -> web.Response:
@@ -30,6 +31,17 @@ async def put_versioning(cluster: Cluster, request: Request) -> web.Response:
         raise malformed("its Status must be Enabled or Suspended")
     await set_config(cluster, request, versioning=Versioning(status))
     return web.Response()
+
+
+def original_of(request: Request) -> Original | None:
+    """Return the id and time that an import gives the version which this request makes. Raises S3Error."""
+    if (version_id := request.headers.get(ORIGINAL_ID_HEADER)) is None:
+        return None
+    given = (version_id, request.headers.get(ORIGINAL_TIME_HEADER))
+    try:
+        return msgspec.convert(given, Original, strict=False)
+    except msgspec.ValidationError:
+        raise S3Error("InvalidArgument", f"{ORIGINAL_ID_HEADER} or {ORIGINAL_TIME_HEADER} is not valid") from None
 
 
 def version_headers(result: Found | Written) -> dict[str, str]:

@@ -20,7 +20,7 @@ from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body, read_document
 from dfslib.gateway.s3.documents import Xml, document, element, fields, malformed, timestamp
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
 from dfslib.gateway.s3.request import Request, check_key, check_version_id, to_bytes
-from dfslib.gateway.s3.versioning import new_version_headers, version_headers
+from dfslib.gateway.s3.versioning import new_version_headers, original_of, version_headers
 from dfslib.wire import objects as wire
 from dfslib.wire.conditions import Conditions
 from dfslib.wire.objects import Acl, Caller, Description, Found, Name, Written
@@ -41,13 +41,15 @@ async def put_object(cluster: Cluster, request: Request) -> web.Response:
     headers = request.headers
     template = Description("", headers=metadata.stored_headers(headers), tags=metadata.tags_in_header(headers))
     body, guard = Body.of(request, OBJECT_BYTES_MAX), metadata.write_guard(headers)
-    acl = await object_acl(cluster, request)
-    return web.Response(headers=await store_object(cluster, request.caller, request.name, body, template, guard, acl))
+    acl, original = await object_acl(cluster, request), original_of(request)
+    written = await store_object(cluster, request.caller, request.name, body, template, guard, acl, original=original)
+    return web.Response(headers=written)
 
 
 async def store_object(
-    cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, guard: wire.Guard, acl: Acl | None
-) -> dict[str, str]:
+    cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, guard: wire.Guard, acl: Acl | None,
+    *, original: wire.Original | None = None,
+) -> dict[str, str]:  # fmt: skip
     """Store a body as an object with the headers and tags of `template`, and return the headers of the response."""
 
     def describe() -> Description:
@@ -57,7 +59,7 @@ async def store_object(
         caller,
         wire.Prepare(name, body.size or 0, guard),
         body.pieces(),
-        lambda source: wire.Put(name, source, describe(), guard, acl=acl),
+        lambda source: wire.Put(name, source, describe(), guard, acl=acl, original=original),
         is_sized=body.size is not None,
     )
     headers = metadata.written_headers(describe())
@@ -144,7 +146,7 @@ def _is_replaced(request: Request, what: str) -> bool:
 
 
 async def delete_object(cluster: Cluster, request: Request) -> web.Response:
-    delete = wire.Delete(request.name, metadata.write_guard(request.headers))
+    delete = wire.Delete(request.name, metadata.write_guard(request.headers), original=original_of(request))
     written = await cluster.namenode.call(request.caller, delete, Written)
     return web.Response(status=204, headers=version_headers(written) if written.version_id else None)
 

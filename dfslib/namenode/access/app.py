@@ -43,7 +43,7 @@ from dfslib.tree.users import find_user, find_user_by_name, get_user, normal_nam
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
-from dfslib.wire.buckets import is_bucket_name
+from dfslib.wire.buckets import ADMIN_KEY_TTL_MAX_S, is_bucket_name
 from dfslib.wire.messages import decode
 from dfslib.wire.params import Params
 from dfslib.wire.tokens import LoginBody, LoginRequest, NewS3KeyBody, NewTokenBody, S3KeyRequest, TokenBody, TokensBody
@@ -108,8 +108,9 @@ class TokenRoutes:
         """Create a key or, if the body has an access key and its secret, import that one."""
         who = principal_of(request)
         wanted = self._requested(Params(request.rel_url.raw_query_string, allowed("POST", routes.S3_KEYS)), who)
-        if wanted.rights is Rights.ADMIN:
-            raise InvalidArgument("an S3 key cannot have admin rights: parameter 'rights' must be ro or rw")
+        is_brief = wanted.expires_s is not None and wanted.expires_s - wanted.created_s <= ADMIN_KEY_TTL_MAX_S
+        if wanted.rights is Rights.ADMIN and (not is_brief or wanted.path or wanted.user is not None):
+            raise InvalidArgument("an S3 key with admin rights needs a 'ttl' of at most a day, and no path or uid")
         if sent := (await whole_body(request, _LOGIN_BODY_MAX)).strip():
             if who.is_member:  # it could take a name that a policy still allows
                 raise AccessDenied("only an admin can import an S3 key")

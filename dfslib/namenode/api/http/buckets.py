@@ -1,37 +1,51 @@
-"""`/cluster/s3/buckets` lists S3 buckets, links names to directories, and makes buckets public."""
+"""`/cluster/s3/buckets` lists, creates, configures, links and removes S3 buckets, with the gateways' operations."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from codecs import BOM_UTF8
 from functools import partial
 from itertools import islice
 from typing import Final
 
+import msgspec
 from aiohttp import web
+from msgspec.structs import asdict
 
 from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound
 from dfslib.model import is_in_snapshot
 from dfslib.namenode.access.admission import principal_of
 from dfslib.namenode.api.http.files.parsing import to_of
+from dfslib.namenode.api.s3 import public_prefixes
+from dfslib.namenode.api.s3.changes import CreateBucket, DeleteBucket
+from dfslib.namenode.api.s3.configuration import Configure, GetConfig, configure
 from dfslib.namenode.operations.by_path.changes import PathOperation
-from dfslib.namenode.operations.by_path.literal import any_entry, place_of
+from dfslib.namenode.operations.by_path.literal import absolute, any_entry, get_bucket, place_of
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.fingerprints import IdentifiedRequest, digest_head
+from dfslib.namenode.operations.once import check_request_id
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.logs import event
+from dfslib.security.modes import SEARCH, require
 from dfslib.transfer.answers import answer_json
+from dfslib.transfer.body import whole_body
 from dfslib.tree import buckets
 from dfslib.tree.buckets import BUCKETS, Bucket
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import TreePath, is_in_tree
-from dfslib.tree.operations.operation import Done
+from dfslib.tree.operations.operation import Done, Query
+from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import naming, parse_target
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
-from dfslib.wire.buckets import NAME_RULE, BucketBody, BucketsBody, is_bucket_name
+from dfslib.wire.bucket_config import BucketConfig
+from dfslib.wire.buckets import NAME_RULE, BucketBody, BucketDetailsBody, BucketsBody, is_bucket_name
+from dfslib.wire.messages import decode
 from dfslib.wire.objects import Name
 from dfslib.wire.params import Params
 
@@ -39,16 +53,57 @@ log = logging.getLogger("dfs.access")
 
 _PAGE: Final = 1000
 _PAGE_MAX: Final = 10_000
+_BODY_MAX: Final = 1 << 20
 
 
 class _SetPublic(PathOperation, frozen=True):
+    """Open or close a whole bucket, or else one `prefix`. Closing a bucket also closes its prefixes."""
+
     action = "setattr"
 
     is_public: bool
+    prefix: str | None
+    who: Principal
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         bucket = _get(txn, self.place.target.bucket or "")
+        policy = old = buckets.get_settings(txn, bucket.attr.ino).config.policy
+        if not self.is_public:
+            policy = public_prefixes.without_prefix(old, bucket.name, self.prefix)
+        elif self.prefix is not None:
+            policy = public_prefixes.with_prefix(old, bucket.name, self.prefix)
+        if policy != old:
+            configure(txn, bucket, ["policy"], BucketConfig(policy=policy), self.who, now_ns)
+        if self.prefix is not None:
+            return Done(None)
         return Done(buckets.set_public(txn, bucket, now_ns, is_public=self.is_public))
+
+
+class _Create(Configure, frozen=True):
+    """Create a bucket with its configuration. Unlike S3, raises Exists for any bucket that exists."""
+
+    action = CreateBucket.action
+
+    def run(self, txn: Txn, now_ns: int) -> Done:
+        done = CreateBucket(self.place, is_public=False).run(txn, now_ns)
+        if not done.created:
+            raise Exists("the bucket exists")
+        super().run(txn, now_ns)
+        return done
+
+
+class _Describe(Query[BucketDetailsBody], frozen=True):
+    """Return a bucket with each setting, as a gateway's client would get it."""
+
+    place: ByPath
+    who: Principal
+
+    def read(self, txn: ReadTxn) -> BucketDetailsBody:
+        bucket = get_bucket(txn, self.place.target.bucket)
+        require(self.who.user, bucket.attr, SEARCH)
+        body = _body(txn, bucket)
+        values = {kind: getattr(GetConfig(self.place, kind, self.who).read(txn).config, kind) for kind in body.settings}
+        return BucketDetailsBody(**asdict(body), config=BucketConfig(**values))
 
 
 class BucketRoutes:
@@ -63,7 +118,43 @@ class BucketRoutes:
             web.put(routes.S3_BUCKETS, self.link),
             web.delete(routes.S3_BUCKETS, self.unlink),
             web.post(routes.S3_BUCKETS, self.set_public),
+            web.get(routes.S3_BUCKET, self.show),
+            web.put(routes.S3_BUCKET, self.configure),
+            web.patch(routes.S3_BUCKET, self.configure),
+            web.delete(routes.S3_BUCKET, self.remove),
         ]
+
+    async def show(self, request: web.Request) -> web.Response:
+        return answer_json(self._describe(request, await self._open(request)))
+
+    async def configure(self, request: web.Request) -> web.Response:
+        """Set the fields that the body has. A PUT creates the bucket first, in the same transaction."""
+        is_new = request.method == "PUT"
+        data = (await whole_body(request, _BODY_MAX) if request.body_exists else b"").removeprefix(BOM_UTF8)
+        place, data = await self._open(request), data or b"{}"
+        values, kinds = decode(data, BucketConfig), list(msgspec.json.decode(data))
+        change = (_Create if is_new else Configure)(place, kinds, values, principal_of(request))
+        await self._service.run(change, _context(request, data))
+        what = "bucket created" if is_new else "bucket configured"
+        log.info(event(what, bucket=place.target.bucket, settings=",".join(kinds)))
+        return answer_json(self._describe(request, place), 201 if is_new else 200)
+
+    async def remove(self, request: web.Request) -> web.Response:
+        place = await self._open(request, is_deep=True)
+        await self._service.run(DeleteBucket(place, principal_of(request).scope), _context(request, b""))
+        log.info(event("bucket removed", bucket=place.target.bucket))
+        return web.Response(status=204)
+
+    async def _open(self, request: web.Request, *, is_deep: bool = False) -> ByPath:
+        """Return the place of the bucket in the URL, after mounts have flushed their changes there."""
+        Params(request.rel_url.raw_query_string, frozenset())
+        place = place_of(Name(_checked(request.match_info["bucket"])), any_entry)
+        path = self._engine.read(lambda txn: absolute(txn, place.target))
+        await self._paths.recall(principal_of(request), [TreePath(path)], is_deep=is_deep)
+        return place
+
+    def _describe(self, request: web.Request, place: ByPath) -> BucketDetailsBody:
+        return self._service.look(_Describe(place, who := principal_of(request)), Context(who=who))
 
     async def list(self, request: web.Request) -> web.Response:
         params = _params(request)
@@ -120,13 +211,15 @@ class BucketRoutes:
         name, is_public = _name(params), params.flag("public")
         if params.raw("public") is None:
             raise InvalidArgument("parameter 'public' is missing")
+        prefix = None if (text := params.text("prefix")) is None else public_prefixes.directory_prefix(text)
 
         await self._paths.recall(principal_of(request), [TreePath((BUCKETS, name.encode()))])
         self._engine.read(partial(_get, name=name))
-        change = _SetPublic(place_of(Name(name), any_entry), is_public)
-        await self._service.run(change, Context(who=principal_of(request), address=request.remote or ""))
+        change = _SetPublic(place_of(Name(name), any_entry), is_public, prefix, principal_of(request))
+        await self._service.run(change, _context(request, b""))
         body = self._engine.read(lambda txn: _body(txn, _get(txn, name)))
-        log.info(event("bucket made public" if is_public else "bucket made private", bucket=name, path=body.path))
+        what = f"{'bucket' if prefix is None else 'prefix'} made {'public' if is_public else 'private'}"
+        log.info(event(what, bucket=name, path=body.path if prefix is None else f"{body.path}/{prefix}"))
         return answer_json(body)
 
 
@@ -135,8 +228,20 @@ def _params(request: web.Request) -> Params:
     return Params(request.rel_url.raw_query_string, allowed(method, routes.S3_BUCKETS))
 
 
+def _context(request: web.Request, body: bytes) -> Context:
+    """Return the context in which a change is applied once, however often it is sent."""
+    identity = None
+    if (request_id := check_request_id(request.headers.get(routes.HEADER_REQUEST_ID))) is not None:
+        head = digest_head(request.method, request.raw_path.encode("utf-8", "surrogateescape"), {"body": body}, ())
+        identity = IdentifiedRequest(request_id, head)
+    return Context(who=principal_of(request), identity=identity, address=request.remote or "")
+
+
 def _name(params: Params, parameter: str = "bucket") -> str:
-    name = params.required(parameter).decode("utf-8", "replace")
+    return _checked(params.required(parameter).decode("utf-8", "replace"))
+
+
+def _checked(name: str) -> str:
     if not is_bucket_name(name):
         raise InvalidArgument(f"{name[:64]!r} is not valid: {NAME_RULE}")
     return name
@@ -150,5 +255,6 @@ def _get(txn: ReadTxn, name: str) -> Bucket:
 
 def _body(txn: ReadTxn, bucket: Bucket) -> BucketBody:
     path = exact_text(b"/" + b"/".join(bucket.path))[0]
-    is_public = buckets.get_settings(txn, bucket.attr.ino).is_public
-    return BucketBody(name=bucket.name, path=path, linked=bucket.is_linked, public=is_public)
+    stored = buckets.get_settings(txn, bucket.attr.ino)
+    names = [name for name, value in asdict(stored.config).items() if value is not None]
+    return BucketBody(name=bucket.name, path=path, linked=bucket.is_linked, settings=names, public=stored.is_public)
