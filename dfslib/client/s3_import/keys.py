@@ -14,8 +14,9 @@ from dfslib.client.s3_import.settings import Earlier
 from dfslib.model import NAME_MAX
 from dfslib.wire.objects import NULL_VERSION
 
-_NEVER_STORED: Final = frozenset({"InvalidTag", "KeyTooLongError", "MetadataTooLarge", "InvalidURI", "KeyConflict"})
+_NEVER_STORED: Final = frozenset({"InvalidTag", "KeyTooLongError", "MetadataTooLarge", "InvalidURI"})
 """DFS's answers to a version that no later run could store either."""
+_CONFLICT: Final = "a key cannot be both a file and a directory, as with `a` and `a/b`: rename one at the source"
 
 
 class Keys:
@@ -139,6 +140,9 @@ class Keys:
                 reasons = self._objects.copy(version)
                 self._reporter.count(copied=1, copied_bytes=version.size)
             except Refused as error:
+                if error.code == "KeyConflict":
+                    self._problem(version, _CONFLICT)
+                    return
                 if (reason := self._why_never(error)) is None:
                     raise self._explained(error, version, is_last=version is missing[-1]) from error
                 reasons = [reason]
@@ -150,11 +154,9 @@ class Keys:
     def _why_never(self, error: Refused) -> str | None:
         """Return why no run can copy a version, or None if the cause of the error can be removed."""
         if error.server is self._target.server:
-            if error.code == "KeyConflict":
-                return "a key cannot be both a file and a directory, such as `a` and `a/b`: rename one at the source"
             return str(error) if error.code in _NEVER_STORED else None
-        # The answer to a download without the client's own key (SSE-C).
-        return f"it cannot be read; is it encrypted with a key of its own? {error}" if error.status == 400 else None
+        needs_key = error.code == "InvalidRequest" and "encrypt" in str(error).lower()
+        return "it is encrypted with a client's own key (SSE-C), so only that client can copy it" if needs_key else None
 
     def _explained(self, error: Refused, version: Version, *, is_last: bool) -> Failed:
         text = str(error)

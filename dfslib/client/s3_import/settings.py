@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import time
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
@@ -234,7 +235,10 @@ class Settings:
             return
         if value is not None and name == _RULES and is_behind:
             raise Failed("they would act on incomplete data; a run that copies the remaining objects adds them")
-        if value is not None:
+        if name == "policy" and value is not None:
+            own = re.compile(rf'(?<="arn:aws:s3:::){re.escape(self.source.name)}(?=["/*\\])')
+            target.call("put_bucket_policy", Policy=own.sub(target.name, value))
+        elif value is not None:
             target.call(f"put_{setting.operation}", **{setting.parameter: value})
         elif name == _RETENTION:
             target.call("put_object_lock_configuration", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})

@@ -22,12 +22,13 @@ from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.harness.browser import Page, needs_browser
 from tests.cluster.harness.real_cluster import DEADLINE_S, ROOT, free_ports, wait_until
+from tests.cluster.harness.s3_gateway import Bucket, running_gateway
 from tests.pipe import Pipe
 from tests.suites import require
 
 MIB = 1 << 20
 CONTENT = random.Random(1).randbytes(20 * MIB + 5)
-NGINX, TRAEFIK, ROUTES = re.findall(r"^```\n(.*?)^```", (ROOT / "docs/proxies.md").read_text(), re.M | re.S)
+NGINX, TRAEFIK, ROUTES, NGINX_S3 = re.findall(r"^```\n(.*?)^```", (ROOT / "docs/proxies.md").read_text(), re.M | re.S)
 
 
 @pytest.fixture
@@ -137,6 +138,23 @@ def test_the_documented_set_up(start, program, configuration):
             return not connection.closed
 
     assert asyncio.run(open_session())
+
+
+def test_the_documented_set_up_for_s3(start, cluster, monkeypatch):
+    with running_gateway(cluster) as gateway, HttpNameNode(cluster.url) as dfs, monkeypatch.context() as patch:
+        url = start("nginx", NGINX_S3.replace("http://127.0.0.1:8190", gateway.url.rstrip("/")))
+        patch.setattr(gateway, "url", url.rstrip("/"))
+        bucket = Bucket.create(gateway, dfs.create_s3_key(), signature_version="s3v4")
+        metadata = {"file_name": "a.txt", "dotted.name": "x" * 7000}
+        for key in ("a b+c", "100%/%2F", "what?#;&", "/".join(["ü" * 120] * 4)):
+            bucket.put(key, b"data", Metadata=metadata)
+            assert bucket.head_object(Key=key)["Metadata"] == metadata
+            assert requests.get(bucket.url("get_object", Key=key), timeout=DEADLINE_S).content == b"data"
+        bucket.put("whole", CONTENT)
+        upload = bucket.begin("parts")
+        parts = [bucket.part(upload, 1, CONTENT[: 8 * MIB]), bucket.part(upload, 2, CONTENT[8 * MIB :])]
+        assert bucket.complete(upload, parts)["Location"] == f"{url}{bucket.name}/parts"
+        assert bucket.get("whole") == bucket.get("parts") == CONTENT
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,18 @@
 """`dfs s3 import` from a real MinIO. The tests compare both sides with a client of their own."""
 
+import contextlib
 import gzip
 import json
 import os
 import random
+import re
 import subprocess
 import sys
+import threading
 import time
 from datetime import UTC, datetime, timedelta
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 
 import pytest
@@ -360,6 +365,101 @@ def test_the_secret_is_read_from_standard_input_and_mistakes_are_explained(world
     assert not world.dfs.exists("/buckets/absent")
     assert finish(move.command(*with_key), f"\ufeff{KEY.secret_key}\r\n").returncode == 0
     assert world.dfs.exists(move.new.path)
+
+
+@contextlib.contextmanager
+def spoiling_proxy(url, spoil):
+    """Yield the URL of a proxy that passes each download of an object through `spoil`."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            with contextlib.closing(HTTPConnection(url.removeprefix("http://"))) as connection:
+                connection.request(self.command, self.path, headers=dict(self.headers))
+                answer = connection.getresponse()
+                body = answer.read()
+            self.send_response_only(answer.status)
+            for name, value in answer.getheaders():
+                if name.lower() != "transfer-encoding":
+                    self.send_header(name, value)
+            self.send_header("Connection", "close")
+            self.end_headers()
+            self.wfile.write(spoil(self.path, body) if body and answer.getheader("ETag") else body)
+
+        def do_HEAD(self):
+            self.do_GET()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+@pytest.mark.parametrize("fault", ["flip", "cut"])
+def test_a_spoiled_download_never_becomes_a_version(world, fault):
+    move, spoiled = Move(world, versioned=True), set()
+    move.old.put("small", b"small")
+    move.old.put("large", CONTENT[: 2 * MIB])
+    put_in_parts(move.old, "parts", [5 * MIB, 2 * MIB])
+
+    def spoil_once(path, body):
+        if path in spoiled:
+            return body
+        spoiled.add(path)
+        return body[:-1] + (bytes([body[-1] ^ 1]) if fault == "flip" else b"")
+
+    with spoiling_proxy(world.minio.url, spoil_once) as url:
+        report = world.dfs.import_s3(url, move.name)
+    assert (report.copied, report.notes, len(spoiled)) == (3, (), 4)
+    move.assert_same()
+    assert not move.new.list_multipart_uploads().get("Uploads")
+
+
+def test_a_version_that_cannot_be_read_holds_back_the_newer_ones(world):
+    move, is_broken = Move(world, versioned=True), True
+    ids = [move.old.put("file", b"version %d" % number)["VersionId"] for number in range(3)]
+    with spoiling_proxy(world.minio.url, lambda path, body: body[:2] if is_broken and ids[1] in path else body) as url:
+        with pytest.raises(ImportIncomplete, match="broke off"):
+            world.dfs.import_s3(url, move.name)
+        assert move.new.get("file") == b"version 0"
+        is_broken = False
+        world.dfs.import_s3(url, move.name)
+    move.assert_same()
+
+
+def test_dfs_as_the_source_with_cors_rules_acls_and_a_new_name(world):
+    old = Bucket.create(world.gateway, world.key)
+    cors = [{"origins": ["https://example.org"], "methods": ["GET"], "max_age_s": 60}]
+    world.dfs.configure_bucket(old.name, versioning="Enabled", cors=cors)
+    world.dfs.set_bucket_public(old.name, prefix="img")
+    for number in range(6):  # within a second, which is all that its listings show
+        old.put("file", b"%d" % number)
+        old.delete_object(Key="file")
+    old.put("shown", b"1", ACL="public-read")
+    old.put("hidden", b"2")
+    new = Bucket(world.gateway, world.key, f"{old.name}-new")
+    key = {"access_key": world.key.access_key, "secret_key": world.key.secret_key}
+    for check in (False, True):
+        world.dfs.import_s3(world.gateway.url, {old.name: new.name}, **key, check=check)
+    assert everything(new) == everything(old)
+    listed = [re.findall(rb"<VersionId>(.*?)<", one.raw("GET", "?versions").body) for one in (old, new)]
+    assert listed[0] == listed[1]
+    config = world.dfs.bucket(new.name).config
+    assert (config["cors"], f":::{new.name}/img/*" in config["policy"]) == (cors, True)
+    urls = (f"{world.gateway.url}/{new.name}/{name}" for name in ("shown", "hidden"))
+    assert [requests.get(url, timeout=30).status_code for url in urls] == [200, 403]
+
+
+@pytest.mark.parametrize("versioned", [False, True])
+def test_a_file_with_the_name_of_a_directory_costs_only_that_file(world, versioned):
+    move = Move(world, versioned=versioned)
+    for key in ("a/1", "a/2", "a", "a.txt", "b"):
+        move.old.put(key, b"data")
+    move.old.delete_object(Key="b")
+    move.old.put("b/1", b"data")
+    for _ in range(2):
+        (problem,) = move.problems()
+        assert re.match(r"/a[: ].*both a file and a directory", problem)
+        assert move.new.listed() == ["a.txt", "a/1", "a/2", "b/1"]
 
 
 def test_only_an_admin_key_sets_the_id_and_time_of_a_version(world):

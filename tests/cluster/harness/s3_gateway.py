@@ -93,8 +93,8 @@ class Bucket:
         self.s3 = gateway.client(key, **config)
 
     @classmethod
-    def create(cls, gateway: S3Gateway, key: Any) -> Bucket:
-        made = cls(gateway, key, f"b{os.urandom(4).hex()}")
+    def create(cls, gateway: S3Gateway, key: Any, **config: Any) -> Bucket:
+        made = cls(gateway, key, f"b{os.urandom(4).hex()}", **config)
         made.create_bucket()
         return made
 
