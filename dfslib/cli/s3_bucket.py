@@ -63,7 +63,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _access(bucket: BucketInfo) -> str:
-    return "public" if bucket.public else "policy" if "policy" in bucket.settings else "private"
+    if bucket.public:
+        return "public-write" if bucket.public_write else "public"
+    return "public-by-policy" if bucket.public_policy else "private"
 
 
 def list_buckets(args: argparse.Namespace, invocation: Invocation) -> None:
@@ -129,8 +131,8 @@ def set_public(args: argparse.Namespace, invocation: Invocation) -> None:
     elif prefix is not None and not args.off:
         directory = on_one_line(prefix.removesuffix("/*").strip("/"))
         invocation.line(f"anyone can read {bucket.name}/{directory}/ without a key, but not list it")
-    elif "policy" in bucket.settings:
-        invocation.line(f"bucket {bucket.name} is private, except for what its policy allows")
+    elif bucket.public_policy:
+        invocation.line(f"bucket {bucket.name} is private, except for what its policy allows everyone")
     else:
         invocation.line(f"bucket {bucket.name} is private")
 

@@ -835,14 +835,17 @@ class NewShare(ShareInfo, frozen=True):
 class BucketInfo(Result, frozen=True):
     """An S3 bucket. `path` is its directory, which is `/buckets/NAME` unless the bucket is `linked`.
 
-    If it is `public`, anyone can read its world-readable files through a gateway without a key. `settings` names
-    those that it has, such as `policy`.
+    If it is `public`, anyone can read its world-readable files through a gateway without a key. With
+    `public_write`, anyone can also write it. With `public_policy`, its policy allows everyone something. `settings`
+    names those that it has, such as `lifecycle`.
     """
 
     name: str
     path: str
     linked: bool
     public: bool
+    public_write: bool = False
+    public_policy: bool = False
     settings: tuple[str, ...] = ()
 
 

@@ -27,14 +27,17 @@ def is_bucket_name(name: str) -> bool:
 class BucketBody(msgspec.Struct, frozen=True, kw_only=True):
     """An S3 bucket. `path` is its directory, which is `/buckets/NAME` unless the bucket is `linked`.
 
-    If it is `public`, anyone can read its world-readable files through a gateway without a key. `settings` names
-    the fields of its configuration that are set.
+    If it is `public`, anyone can read its world-readable files through a gateway without a key. With
+    `public_write`, anyone can also write it. With `public_policy`, its policy allows everyone something. `settings`
+    names the fields of its configuration that are set.
     """
 
     name: str
     path: str
     linked: bool
     public: bool
+    public_write: bool
+    public_policy: bool
     settings: list[str]
 
 

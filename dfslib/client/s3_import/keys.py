@@ -176,12 +176,26 @@ class Keys:
         if extra and self._options.delete:
             present = {one.id for one in self._source.history(extra[0].key)}
             for version in extra:
-                if version.id not in present:
+                if version.id not in present and (present or not self._is_hidden(version)):
                     self._tally.check()
                     self._target.call("delete_object", **self._target.address(version))
                     self._reporter.count(deleted=1)
         for version in () if self._options.delete else extra:
             self._note("is only in DFS, or has versions that are; --delete would remove them", version)
+
+    def _is_hidden(self, version: Version) -> bool:
+        """Return whether the source has a version that it does not list, as MinIO does with `a/b` while `a` exists."""
+        if not self._source.has_versions and version.id != NULL_VERSION:
+            return False
+        try:
+            self._source.call("head_object", **self._source.address(version))
+        except Refused as error:
+            if error.status not in (400, 404, 405):  # for a foreign id, a missing version and a delete marker
+                raise
+            if error.status != 405:
+                return False
+        self._problem(version, "the source has it, but does not list it; it is not deleted")
+        return True
 
     def _pass(self, version: Version) -> None:
         self._tally.skip(version.size, f"{self._source.name}/{version.key}")

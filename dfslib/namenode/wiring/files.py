@@ -198,7 +198,7 @@ class Files:
             *VolumeRoutes(engine, service, paths, volumes, snapshots, history).routes(),
             *ShareRoutes(engine, paths, clients, context.ports.clock, chance).routes(),
             *LinkRoutes(engine, paths, clients, downloads, drop_boxes).routes(),
-            *BucketRoutes(store.engine, service, paths).routes(),
+            *BucketRoutes(engine, service, paths, are_disks_encrypted=settings["DFS_ENCRYPTED_DISKS"]).routes(),
             *ProjectRoutes(engine, service, paths, self.sessions, marker, room, meter).routes(),
             *UserRoutes(engine, service, self.sessions, chance).routes(),
             *session_routes.routes(),

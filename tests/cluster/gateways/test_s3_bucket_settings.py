@@ -73,6 +73,7 @@ def test_create_configure_and_remove(dfs, s3):
         {"cors": [{"origins": [], "methods": ["GET"]}]},
         {"policy": "{"},
         {"policy": {"Statement": [{"Effect": "Allow", "Principal": "*", "Action": "iam:*", "Resource": "*"}]}},
+        {"encryption": "AES256"},
         {"versioning": "sometimes"},
         {"object_lock": {"mode": "COMPLIANCE"}, "versioning": "Enabled"},
         {"lifecycle": {"rules": [{"days": 0}]}},
@@ -139,7 +140,8 @@ def test_a_public_prefix_can_be_read_but_not_listed(dfs, s3, run):
     assert "not one of its public prefixes" in run("public", "shop", "img", "--off", status=1)
     for wrong in ("/", "*", "a/../b", "${aws:username}"):
         assert "must be a directory" in run("public", "shop", wrong, status=1)
-    assert "except for what its policy allows" in run("public", "shop", "--off")
+    assert "public-by-policy" in run("ls")
+    assert run("public", "shop", "--off") == "bucket shop is private\n"
     assert statuses() == [403] * 4
     assert json.loads(run("policy", "shop"))["Statement"] == [deny]
 

@@ -434,6 +434,7 @@ def test_dfs_as_the_source_with_cors_rules_acls_and_a_new_name(world):
     for number in range(6):  # within a second, which is all that its listings show
         old.put("file", b"%d" % number)
         old.delete_object(Key="file")
+    old.put("file/below", b"has the name of a deleted key")
     old.put("shown", b"1", ACL="public-read")
     old.put("hidden", b"2")
     new = Bucket(world.gateway, world.key, f"{old.name}-new")
@@ -450,16 +451,14 @@ def test_dfs_as_the_source_with_cors_rules_acls_and_a_new_name(world):
 
 
 @pytest.mark.parametrize("versioned", [False, True])
-def test_a_file_with_the_name_of_a_directory_costs_only_that_file(world, versioned):
+def test_objects_that_minio_hides_behind_a_file_are_not_deleted(world, versioned):
     move = Move(world, versioned=versioned)
-    for key in ("a/1", "a/2", "a", "a.txt", "b"):
-        move.old.put(key, b"data")
-    move.old.delete_object(Key="b")
-    move.old.put("b/1", b"data")
-    for _ in range(2):
-        (problem,) = move.problems()
-        assert re.match(r"/a[: ].*both a file and a directory", problem)
-        assert move.new.listed() == ["a.txt", "a/1", "a/2", "b/1"]
+    move.old.put("a/1", b"data")
+    move.run()
+    move.old.put("a", b"data")
+    assert move.old.listed() == ["a"]
+    assert "both a file and a directory" in move.problems(delete=True)[-1]
+    assert move.new.listed() == ["a/1"]
 
 
 def test_only_an_admin_key_sets_the_id_and_time_of_a_version(world):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from codecs import BOM_UTF8
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -13,9 +14,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import asdict
 
-from dfslib.errors import Exists, InvalidArgument, NotADirectory, NotFound
+from dfslib.errors import AccessDenied, Exists, InvalidArgument, NotADirectory, NotFound
 from dfslib.model import is_in_snapshot
 from dfslib.namenode.access.admission import principal_of
+from dfslib.namenode.access.bucket_policies.decisions import has_public_policy
 from dfslib.namenode.api.http.files.parsing import to_of
 from dfslib.namenode.api.s3 import public_prefixes
 from dfslib.namenode.api.s3.changes import CreateBucket, DeleteBucket
@@ -43,7 +45,7 @@ from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
 from dfslib.wire import routes
 from dfslib.wire.api import allowed
 from dfslib.wire.attributes import exact_text
-from dfslib.wire.bucket_config import BucketConfig
+from dfslib.wire.bucket_config import NOT_ENCRYPTED, BucketConfig
 from dfslib.wire.buckets import NAME_RULE, BucketBody, BucketDetailsBody, BucketsBody, is_bucket_name
 from dfslib.wire.messages import decode
 from dfslib.wire.objects import Name
@@ -93,7 +95,7 @@ class _Create(Configure, frozen=True):
 
 
 class _Describe(Query[BucketDetailsBody], frozen=True):
-    """Return a bucket with each setting, as a gateway's client would get it."""
+    """Return a bucket with the values of those settings that a gateway would show its client."""
 
     place: ByPath
     who: Principal
@@ -101,13 +103,16 @@ class _Describe(Query[BucketDetailsBody], frozen=True):
     def read(self, txn: ReadTxn) -> BucketDetailsBody:
         bucket = get_bucket(txn, self.place.target.bucket)
         require(self.who.user, bucket.attr, SEARCH)
-        body = _body(txn, bucket)
-        values = {kind: getattr(GetConfig(self.place, kind, self.who).read(txn).config, kind) for kind in body.settings}
+        body, values = _body(txn, bucket), {}
+        for kind in body.settings:
+            with suppress(AccessDenied):
+                values[kind] = getattr(GetConfig(self.place, kind, self.who).read(txn).config, kind)
         return BucketDetailsBody(**asdict(body), config=BucketConfig(**values))
 
 
 class BucketRoutes:
-    def __init__(self, engine: MetadataEngine, service: Service, paths: Paths) -> None:
+    def __init__(self, engine: MetadataEngine, service: Service, paths: Paths, *, are_disks_encrypted: bool) -> None:
+        self._are_disks_encrypted = are_disks_encrypted
         self._service = service
         self._engine = engine
         self._paths = paths
@@ -133,6 +138,8 @@ class BucketRoutes:
         data = (await whole_body(request, _BODY_MAX) if request.body_exists else b"").removeprefix(BOM_UTF8)
         place, data = await self._open(request), data or b"{}"
         values, kinds = decode(data, BucketConfig), list(msgspec.json.decode(data))
+        if values.encryption is not None and not self._are_disks_encrypted:
+            raise InvalidArgument(NOT_ENCRYPTED)
         change = (_Create if is_new else Configure)(place, kinds, values, principal_of(request))
         await self._service.run(change, _context(request, data))
         what = "bucket created" if is_new else "bucket configured"
@@ -257,4 +264,12 @@ def _body(txn: ReadTxn, bucket: Bucket) -> BucketBody:
     path = exact_text(b"/" + b"/".join(bucket.path))[0]
     stored = buckets.get_settings(txn, bucket.attr.ino)
     names = [name for name, value in asdict(stored.config).items() if value is not None]
-    return BucketBody(name=bucket.name, path=path, linked=bucket.is_linked, settings=names, public=stored.is_public)
+    return BucketBody(
+        name=bucket.name,
+        path=path,
+        linked=bucket.is_linked,
+        public=stored.is_public,
+        public_write=stored.writer is not None,
+        public_policy=has_public_policy(stored),
+        settings=names,
+    )
