@@ -15,10 +15,12 @@ from pathlib import Path
 import pytest
 import requests
 
+from tests.cluster.gateways.test_s3_policies import set_policy, statement
 from tests.cluster.harness.admin_token import administering
 from tests.cluster.harness.exporter import Exporter
 from tests.cluster.harness.plain_http import address_of
 from tests.cluster.harness.real_cluster import ROOT, MakeCluster, wait_until
+from tests.cluster.harness.s3_gateway import Bucket, running_gateway
 from tests.deadline import DEADLINE_S
 from tests.mount.real_mount import MakeMount, run
 
@@ -240,3 +242,24 @@ def test_unflushed_changes_of_a_former_admin_are_neither_lost_nor_applied(
         (kept,) = tmp_path.glob("state/dfs/lost+found/*/work/closed")
         assert kept.read_bytes() == b"closed"
         assert str(kept) in mount.log.read_text()
+
+
+def test_deny_in_a_bucket_policy_closes_the_bucket_on_a_mount(
+    make_cluster: MakeCluster, make_mount: MakeMount, tmp_path: Path
+) -> None:
+    cluster = make_cluster(1)
+    with running_gateway(cluster) as gateway, administering(cluster) as dfs:
+        bucket = Bucket.create(gateway, dfs.create_s3_key())
+        bucket.put("dir/file", DATA)
+        dfs.chmod(bucket.path, 0o777)
+        dfs.add_user("ann", directories=["/buckets"])
+        (tmp_path / "token").write_text(dfs.create_token(user="ann").token)
+        top = make_mount(cluster.url, "-o", f"token_file={tmp_path}/token").path / "buckets" / bucket.name
+        with (top / "dir/file").open("rb", buffering=0) as file:
+            assert os.pread(file.fileno(), len(DATA), 0) == DATA
+            set_policy(bucket, statement("Deny", "GetObject", "dir/*", to="ann"))
+            wait_until(lambda: fails(os.pread, file.fileno(), 10, 0), "the open file is refused")
+        assert fails((top / "dir/file").read_bytes)
+        assert fails(names, top)
+        bucket.delete_bucket_policy()
+        wait_until(lambda: not fails((top / "dir/file").read_bytes), "the bucket is open again")

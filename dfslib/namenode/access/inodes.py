@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from dfslib.errors import AccessDenied, NoAttribute, NotADirectory, NotFound, Stale
-from dfslib.model import InodeId, is_in_snapshot
+from dfslib.model import ROOT, InodeId, User, is_in_snapshot
 from dfslib.namenode.access.bounds import Bounds
 from dfslib.namenode.access.permissions import can_search, reaches
 from dfslib.namenode.operations.learned import Learned, Name, needs_lookup
@@ -26,6 +26,7 @@ from dfslib.namenode.operations.queries import (
 )
 from dfslib.security.modes import READ, may
 from dfslib.tree import records
+from dfslib.tree.lookup import is_below
 from dfslib.tree.operations.attributes import NoteAccess
 from dfslib.tree.operations.contents import CopyRange
 from dfslib.tree.operations.mount_requests import Follow
@@ -137,20 +138,28 @@ def _numbers(what: Operation | Query[object]) -> Iterator[InodeId]:
                 yield value.ino
 
 
-def _is_withdrawn(txn: ReadTxn, bounds: Bounds, ino: InodeId) -> bool:
+def _is_withdrawn(txn: ReadTxn, bounds: Bounds, user: User | None, ino: InodeId) -> bool:
     """Return whether a user may no longer use an inode merely because it is open. Unlike a token, a user can lose a
     directory. A file without a name is in none, and stays usable.
     """
     if is_in_snapshot(ino):
         return True
     attr = records.find_attr(txn, ino)
-    return attr is not None and attr.nlink > 0 and not (bounds.has(ino) if attr.is_dir else bounds.has_file(ino))
+    if attr is None or not attr.nlink:
+        return False
+    if not (bounds.has(ino) if attr.is_dir else bounds.has_file(ino)):
+        return True
+    if user is None or not user.closed:
+        return False
+    parents = [attr.parent] if attr.is_dir else [parent for parent, _ in records.scan_names(txn, ino)]
+    known = {ROOT: False} | dict.fromkeys(user.closed, True)
+    return all(is_below(txn, parent, known) for parent in parents)
 
 
 def _require(
     txn: ReadTxn, bounds: Bounds, who: Principal, what: Operation | Query[object], ino: InodeId, learned: Learned
 ) -> None:
-    if learned.is_open(ino) and not (who.account and _is_withdrawn(txn, bounds, ino)):
+    if learned.is_open(ino) and not (who.account and _is_withdrawn(txn, bounds, who.user, ino)):
         return
     attr, user = records.get_attr(txn, ino), who.user
     if not attr.is_dir:

@@ -173,8 +173,8 @@ anyone GET    /page/{name}
 anyone GET    /                         /
 anyone POST   /cluster/enrol
 """
-# Columns: what it needs, the method, `bucket` or `object`, and the parameter that selects the action. Setting the
-# ACL that a bucket has already changes nothing.
+# Columns: what it needs, the method, `bucket` or `object`, and the parameter that selects the action. Any writer
+# may set the ACL that a bucket has already.
 S3 = """
 read  GET    bucket
 read  HEAD   bucket
@@ -186,7 +186,7 @@ read  GET    bucket location
 read  GET    bucket versioning
 write PUT    bucket versioning
 read  GET    bucket acl
-read  PUT    bucket acl
+write PUT    bucket acl
 read  GET    bucket cors
 write PUT    bucket cors
 write DELETE bucket cors

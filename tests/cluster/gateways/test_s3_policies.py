@@ -280,6 +280,8 @@ def test_deny_closes_the_bucket_to_its_user_in_other_interfaces(team: tuple[Buck
     bucket, admin = team
     file, url = f"{bucket.path}/dir/a", admin.transport.url
     admin.create_snapshot("/", "all")
+    bucket.put("dir/gone", b"data")
+    bucket.delete_object(Key="dir/gone")
     tokens = {name: admin.create_token(user=name).token for name in ("ann", "bob")}
     with HttpNameNode(url, token=tokens["ann"]) as ann, HttpNameNode(url, token=tokens["bob"]) as bob:
         link = ann.share(file).url
@@ -290,6 +292,12 @@ def test_deny_closes_the_bucket_to_its_user_in_other_interfaces(team: tuple[Buck
             with pytest.raises(PermissionError):
                 ann.read_bytes(path)
         assert requests.get(link, timeout=10).status_code == 403
+        assert ("gone" in str(bob.deleted(f"{bucket.path}/dir")), "gone" in str(ann.deleted("/buckets"))) == (
+            True,
+            False,
+        )
+        with pytest.raises(PermissionError):
+            ann.rename(bucket.path, "/home/ann/taken")
         assert bob.read_bytes(file) == b"data"
         over_s3 = bucket.with_key(admin.create_s3_key(user="ann"))
         assert (over_s3.listed(), error_of(over_s3.get_object, Key="dir/a")) == (["dir/a"], DENIED)
