@@ -184,7 +184,7 @@ read  GET    bucket versions
 read  GET    bucket uploads
 read  GET    bucket location
 read  GET    bucket versioning
-write PUT    bucket versioning
+whole PUT    bucket versioning
 read  GET    bucket acl
 write PUT    bucket acl
 read  GET    bucket cors

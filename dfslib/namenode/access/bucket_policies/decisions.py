@@ -2,7 +2,7 @@
 
 A call first runs with its signer's own rights, unless a statement denies it. If those do not suffice, or it is not
 signed, it runs again with the rights that `granted` returns. `Clients.authorise` checks either in the call's
-transaction. An Allow lends the rights of whoever set the policy, so it opens nothing that they cannot use themselves.
+transaction. An Allow lends the rights of the policy's author, so it opens nothing that the author cannot use.
 """
 
 from __future__ import annotations

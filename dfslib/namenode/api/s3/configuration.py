@@ -105,7 +105,7 @@ def require_setter(who: Principal, bucket: Bucket, setter: Setter) -> None:
     elif not _owns(who, bucket):
         raise AccessDenied("only the owner of the bucket's directory and root may change this setting")
     elif setter is Setter.MANAGER and who.scope.is_limited and bucket.path in who.scope.directories:
-        raise AccessDenied("a key that is limited to this bucket cannot change who has access: use one for /buckets")
+        raise AccessDenied("a key that is limited to this bucket cannot open or close it: use one for /buckets")
 
 
 def _owns(who: Principal, bucket: Bucket) -> bool:
