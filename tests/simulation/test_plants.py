@@ -17,7 +17,7 @@ _STARTS = {
     "cached-record": ("failed_syncs", 18),
     "discarded-conflicts": ("orders", 11),
     "dropped-push": ("views", 16),
-    "dropped-shadow": ("snapshots", 1),
+    "dropped-shadow": ("snapshots", 2),
     "early-answer": ("failed_syncs", 1),
     "early-drop": ("erasure", 3),
     "early-fence": ("orders", 18),

@@ -137,8 +137,11 @@ def _count(txn: ReadTxn) -> dict[InodeId, int]:
     """Count each project's versions. Of a project with many, only the files are counted, from their stored sum."""
     projects = list(_scan_projects(txn))
     limit = max(_COUNTED_MIN, _COUNTED_MAX // max(1, len(projects)))
-    counts = {project: sum(1 for _ in islice(_scan_ids(txn, project), limit)) for project in projects}
-    return {project: max(count, versions.get_held(txn, project).files) for project, count in counts.items()}
+    counts: dict[InodeId, int] = {}
+    for project in projects:
+        count = sum(1 for _ in islice(_scan_ids(txn, project), limit))
+        counts[project] = count if count < limit else max(count, versions.get_held(txn, project).files)
+    return counts
 
 
 def _scan_projects(txn: ReadTxn) -> Iterator[InodeId]:
