@@ -126,6 +126,18 @@ class InvalidArgument(DfsError):
     code, errno, http_status = "EINVAL", _errno.EINVAL, 400
 
 
+class NoObjectLock(InvalidArgument):
+    """The request is about a retention or a legal hold, in an S3 bucket that does not have object lock."""
+
+    code = "ENOOBJECTLOCK"
+
+
+class BucketState(InvalidArgument):
+    """An S3 bucket with object lock must have versioning enabled, and keep both."""
+
+    code = "EBUCKETSTATE"
+
+
 class NameTooLong(DfsError):
     code, errno, http_status = "ENAMETOOLONG", _errno.ENAMETOOLONG, 400
 

@@ -137,6 +137,24 @@ class User(msgspec.Struct, frozen=True, array_like=True):
         return (self.gid, *self.groups)
 
 
+class RetentionMode(enum.StrEnum):
+    GOVERNANCE = "GOVERNANCE"
+    COMPLIANCE = "COMPLIANCE"
+
+
+class ObjectLock(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The retention and the legal hold of an S3 version (tree/object_lock.py).
+
+    With a `mode`, it is retained until the date `until_us`, and until the lock clock reads `end_ns`. `has_hold` is None
+    if no legal hold was ever set.
+    """
+
+    mode: RetentionMode | None = None
+    until_us: int = 0
+    end_ns: int = 0
+    has_hold: bool | None = None
+
+
 class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """An inode. `mode` holds permission bits only (07777); the type is `type`.
 
@@ -149,6 +167,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     stored here because permission checks and writes need them without another request.
     `project` is the top directory of the project that the inode belongs to, or 0.
     `is_team` is set for a team folder and what is in it (tree/teams.py).
+    `lock` is set for a file that has had a retention or a legal hold in a bucket with object lock.
     """
 
     ino: InodeId
@@ -174,6 +193,7 @@ class Attr(msgspec.Struct, frozen=True, array_like=True, gc=False):
     capability: bytes = b""
     project: InodeId = InodeId(0)
     is_team: bool = False
+    lock: ObjectLock | None = None
 
     @property
     def is_dir(self) -> bool:

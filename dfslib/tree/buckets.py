@@ -15,14 +15,14 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, Exists, InvalidArgument
+from dfslib.errors import AccessDenied, BucketState, Exists, InvalidArgument, NotPermitted
 from dfslib.model import ROOT, Attr, FileType, InodeId, User
-from dfslib.tree import keys, object_index, records
+from dfslib.tree import keys, lifecycle_queue, object_index, records
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, create
 from dfslib.tree.lookup import is_in_tree, path_of
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
-from dfslib.wire.bucket_config import NO_CONFIG, BucketConfig, PublicAccessBlock
+from dfslib.wire.bucket_config import NO_CONFIG, BucketConfig, PublicAccessBlock, Versioning
 from dfslib.wire.buckets import is_bucket_name
 
 BUCKETS: Final = b"buckets"
@@ -160,6 +160,7 @@ def put_link(txn: Txn, name: str, directory: InodeId) -> None:
 
     A directory that is not a bucket now starts with default settings, even if it was a public bucket earlier.
     """
+    _require_name_kept(txn, name, directory)
     links = list(scan_links(txn))
     stale = [old for old, ino in links if not is_in_tree(txn, ino)] if len(links) >= KEYS_MAX else []
     if len(links) - len(stale) >= KEYS_MAX:
@@ -174,12 +175,42 @@ def delete_link(txn: Txn, name: str) -> None:
     """Remove a link if it exists. Its directory loses its settings unless it is also a bucket under another name."""
     if (link := txn.get(keys.bucket_link(name))) is not None:
         directory = _decode_link(link)
+        _require_name_kept(txn, name, None)
         txn.delete(keys.bucket_link(name))
         _reset_unless_bucket(txn, directory)
 
 
-def _is_linked(txn: ReadTxn, directory: InodeId) -> bool:
-    return any(ino == directory for _, ino in scan_links(txn))
+def _require_name_kept(txn: ReadTxn, name: str, directory: InodeId | None) -> None:
+    """Raise NotPermitted if locked versions could no longer be found, were a name to lead to this directory."""
+    if (found := find_bucket(txn, name)) is not None and found.attr.ino != directory:
+        _require_no_locks(txn, found.attr.ino)
+
+
+def require_movable(txn: ReadTxn, parent: InodeId, name: bytes, directory: InodeId) -> None:
+    """Raise NotPermitted if a bucket with object lock and versions has its name from this entry.
+
+    A linked bucket keeps its name wherever its directory goes.
+    """
+    if (parent, name) == (ROOT, BUCKETS):
+        for bucket in object_index.scan_versioned(txn):
+            if records.named_attr(txn, bucket).parent == directory:
+                _require_no_locks(txn, bucket)
+    elif object_index.status(txn, directory) is not None and parent == _subdirectory(txn, ROOT, BUCKETS):
+        _require_no_locks(txn, directory)
+
+
+def _require_no_locks(txn: ReadTxn, bucket: InodeId) -> None:
+    if get_settings(txn, bucket).config.object_lock is not None and object_index.has_versions(txn, bucket):
+        raise NotPermitted("a bucket with object lock must keep its name until all its versions have been deleted")
+
+
+def name_of(txn: ReadTxn, directory: InodeId) -> str | None:
+    """Return a name under which a directory is a bucket, or None."""
+    if (place := next(records.scan_names(txn, directory), None)) is not None:
+        found = find_bucket(txn, place[1].decode("latin-1"))
+        if found is not None and found.attr.ino == directory:
+            return found.name
+    return next((name for name, ino in scan_links(txn) if ino == directory), None)
 
 
 def get_settings(txn: ReadTxn, ino: InodeId) -> BucketSettings:
@@ -188,9 +219,14 @@ def get_settings(txn: ReadTxn, ino: InodeId) -> BucketSettings:
 
 
 def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
-    """Store the settings of a bucket's directory. Raises InvalidArgument if too many buckets have settings."""
+    """Store the settings of a bucket's directory. Raises BucketState, and InvalidArgument if too many have any."""
     key = keys.bucket_settings(ino)
-    object_index.set_status(txn, ino, settings.config.versioning)
+    old, new = get_settings(txn, ino).config, settings.config
+    if new.object_lock is not None and new.versioning is not Versioning.ENABLED:
+        raise BucketState("object lock needs versioning to be enabled, and it can then no longer be suspended")
+    object_index.set_status(txn, ino, new.versioning)
+    if new.lifecycle != old.lifecycle:
+        lifecycle_queue.set_rules(txn, ino, new.lifecycle)
     _index_policy(txn, ino, settings.bound)
     if settings == _DEFAULTS:
         txn.delete(key)
@@ -245,17 +281,17 @@ def revive(txn: Txn, original: InodeId, copy: InodeId, names: Iterable[str]) -> 
     put_settings(txn, copy, get_settings(txn, original))
     for name in names:
         if (found := find_bucket(txn, name)) is None or found.attr.ino == original:
+            _require_name_kept(txn, name, copy)
             txn.put(keys.bucket_link(name), records.encode(copy))
 
 
 def _reset_unless_bucket(txn: Txn, directory: InodeId) -> None:
-    if txn.get(keys.bucket_settings(directory)) is None or _is_linked(txn, directory):
-        return
-    place = next(records.scan_names(txn, directory), None)
-    found = None if place is None else find_bucket(txn, place[1].decode("latin-1"))
-    if found is None or found.attr.ino != directory:  # its versions stay, for when it is linked again
-        versioning = object_index.status(txn, directory) if object_index.has_versions(txn, directory) else None
-        put_settings(txn, directory, BucketSettings(config=BucketConfig(versioning=versioning)))
+    if txn.get(keys.bucket_settings(directory)) is not None and name_of(txn, directory) is None:
+        old = get_settings(txn, directory).config  # its versions stay, for when it is linked again
+        kept = BucketConfig(versioning=old.versioning, object_lock=old.object_lock)
+        put_settings(
+            txn, directory, BucketSettings(config=kept) if object_index.has_versions(txn, directory) else _DEFAULTS
+        )
 
 
 def _subdirectory(txn: ReadTxn, parent: InodeId, name: bytes) -> InodeId | None:

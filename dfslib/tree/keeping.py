@@ -24,6 +24,7 @@ from dfslib.tree.descriptions import carry_description
 from dfslib.tree.object_index import ObjectKey
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.versions import Ancestor, Author, Reason, Version
+from dfslib.wire.object_lock import NewLock
 from dfslib.wire.objects import Original
 
 TEMPORARY_NS: Final = 10 * 10**9
@@ -78,6 +79,8 @@ class Keeper(msgspec.Struct):
     """The keys whose versions the operation has updated itself."""
     original: Original | None = None
     """The id and time of the version that the operation imports."""
+    lock: NewLock | None = None
+    """The retention and the legal hold that the request wants for the version that it makes."""
 
 
 KEEPER: Final[ContextVar[Keeper | None]] = ContextVar("keeper", default=None)

@@ -77,6 +77,12 @@ have entries.
 | `On` ino hash       | time            | one for each `Ok` entry whose id does not hold its time, by key and id |
 | `Oh` ino project    | int             | the bytes of the bucket's permanent versions with that project id; never 0 |
 | `Bf` kind name      | digest          | this key or bucket of the settings has been created (access/first_s3.py) |
+| `X`                 | (empty), `sizes` | present exactly if there is an `Xr` key; the greatest of their values |
+| `Xr` ino            | (empty), `sizes` | the settings have lifecycle rules, maybe on sizes (lifecycle_queue.py) |
+| `Xd` time subject   | Subject         | to be compared with the rules at this time, in seconds; it may be gone |
+| `Xt` subject        | Tracked         | a subject that has been compared; its `Xd` key exists if it has a time |
+| `Xwd`, `Xwv` ino    | Walk            | a directory's entries, or a bucket's versions, have yet to be queued |
+| `Xc`                | int             | the clock of the lifecycle rules, in seconds (lifecycle/job.py) |
 | `Vr` hash name      | Volume          | a volume, maybe removed; `hash` is of its definitions directory (volumes.py) |
 | `Vu` hash name 0 generation | Use     | a mount of that volume, which is not removed; at most one of them claims it |
 | `Sr` slot           | Snapshot        | a snapshot (snapshots/table.py); its slot follows from its generation |
@@ -221,6 +227,14 @@ OBJECT_IDS: Final = b"On"
 OBJECT_CHARGES: Final = b"Oh"
 BUCKET_POLICIES: Final = b"Ub"
 FIRST_S3: Final = b"Bf"
+LIFECYCLE: Final = b"X"
+WITH_RULES: Final = b"Xr"
+DUE: Final = b"Xd"
+TRACKED: Final = b"Xt"
+WALKS: Final = b"Xw"
+DIRECTORY_WALKS: Final = b"Xwd"
+VERSION_WALKS: Final = b"Xwv"
+LIFECYCLE_CLOCK: Final = b"Xc"
 VOLUMES: Final = b"Vr"
 VOLUME_USES: Final = b"Vu"
 SERVICES: Final = b"sv"
@@ -270,6 +284,7 @@ tree_locks: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, TREE_LOCKS)
 bucket_settings: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, BUCKET_SETTINGS)
 versioned: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, VERSIONED)
 object_charge: Final[Callable[[InodeId, InodeId], bytes]] = partial(_STATE2.pack, OBJECT_CHARGES)
+with_rules: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, WITH_RULES)
 export: Final[Callable[[InodeId], bytes]] = partial(_ID.pack, EXPORTS)
 project: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, PROJECTS)
 shared: Final[Callable[[InodeId], bytes]] = partial(_STATE.pack, SHARED)
@@ -460,6 +475,22 @@ def charged_of(charge_key: bytes) -> tuple[InodeId, InodeId]:
     """Return the bucket and the project id in an `Oh` key."""
     _, bucket, project_id = _STATE2.unpack(charge_key)
     return InodeId(bucket), InodeId(project_id)
+
+
+def due(time_s: int, subject: bytes) -> bytes:
+    return _STATE.pack(DUE, time_s) + subject
+
+
+def due_time(due_key: bytes) -> int:
+    return int(_STATE.unpack_from(due_key)[1])
+
+
+def walk(directory: InodeId) -> bytes:
+    return DIRECTORY_WALKS + _NUMBER.pack(directory)
+
+
+def version_walk(bucket: InodeId) -> bytes:
+    return VERSION_WALKS + _NUMBER.pack(bucket)
 
 
 def volume(definitions: str, name: str) -> bytes:

@@ -35,22 +35,30 @@ CHECK_EVERY_S: Final = _FAST.every_s
 class Reading(msgspec.Struct, frozen=True, array_like=True):
     """The stored state. The last lock ends at the reading `until_ns`, and the last short one at `fast_until_ns`.
 
-    `wall_ns` is the wall clock time of the reading `now_ns`. It is only for display.
+    `wall_ns` is the wall clock time of the reading `now_ns`. The last lock that nobody can lift ends at
+    `strict_until_ns`. A lock may also have a date, before which it does not end. The latest is `date_us`.
     """
 
     now_ns: int = 0
     until_ns: int = 0
     fast_until_ns: int = 0
     wall_ns: int = 0
+    strict_until_ns: int = 0
+    date_us: int = 0
 
     @property
     def is_running(self) -> bool:
         """Whether any lock is in force."""
-        return self.now_ns < self.until_ns
+        return self.holds(self.until_ns, self.date_us)
 
-    def holds(self, end_ns: int) -> bool:
-        """Return whether a lock with this end is in force. 0 stands for no lock."""
-        return self.now_ns < end_ns
+    @property
+    def binds_admins(self) -> bool:
+        """Whether a lock is in force that nobody can lift: that of a snapshot, or a retention in compliance mode."""
+        return self.now_ns < self.strict_until_ns
+
+    def holds(self, end_ns: int, date_us: int = 0) -> bool:
+        """Return whether a lock with this end, and this date if it has one, is in force. 0 stands for no lock."""
+        return self.now_ns < end_ns or self.wall_ns < date_us * 1000
 
     def date_ns(self, end_ns: int) -> int:
         """Return the wall clock time at which a lock will end if there is no outage."""
@@ -65,7 +73,7 @@ def read(txn: ReadTxn) -> Reading:
     return Reading() if data is None else _decode(data)
 
 
-def begin(txn: Txn, length_ns: int, wall_ns: int) -> int:
+def begin(txn: Txn, length_ns: int, wall_ns: int, *, date_us: int = 0, is_strict: bool = True) -> int:
     """Begin a lock that lasts at least `length_ns`, and return its end, for the caller to store."""
     reading = read(txn)
     is_short = length_ns <= _SHORT_NS
@@ -75,6 +83,8 @@ def begin(txn: Txn, length_ns: int, wall_ns: int) -> int:
         max(reading.until_ns, end_ns),
         max(reading.fast_until_ns, end_ns if is_short else 0),
         reading.wall_ns if reading.is_running else wall_ns,
+        max(reading.strict_until_ns, end_ns if is_strict else 0),
+        max(reading.date_us, date_us),
     )
     txn.put(keys.LOCK_CLOCK, records.encode(reading))
     return end_ns

@@ -21,6 +21,8 @@ import msgspec
 
 from dfslib.model import PATH_MAX, ROOT, Attr, InodeId
 from dfslib.tree import keys, records
+from dfslib.tree.lifecycle_queue import note_version
+from dfslib.tree.object_lock import require_unlocked
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.wire.bucket_config import Versioning
 from dfslib.wire.objects import NULL_VERSION
@@ -197,6 +199,7 @@ def has_versions(txn: ReadTxn, bucket: InodeId) -> bool:
 def put(txn: Txn, key: ObjectKey, version: ObjectVersion) -> None:
     """Add an entry, or update the one with the same time and id."""
     txn.put(_stored_key(key, version.time_ns), records.encode(version))
+    note_version(txn, *key, version.time_ns)
     if time_in(version.id) != version.time_ns:
         txn.put(keys.object_id(*key, version.id), records.encode(version.time_ns))
     if len(key.key) > _PIECE_BYTES:
@@ -205,8 +208,14 @@ def put(txn: Txn, key: ObjectKey, version: ObjectVersion) -> None:
 
 
 def destroy(txn: Txn, key: ObjectKey, version: ObjectVersion) -> None:
-    """End a version for good. Every version ends here, even one without an entry. The caller disposes of its file."""
+    """End a version for good. Every version ends here, even one without an entry. The caller disposes of its file.
+
+    Raises NotPermitted or AccessDenied if it is locked.
+    """
+    if not version.is_marker:
+        require_unlocked(txn, records.named_attr(txn, version.ino))
     txn.delete(_stored_key(key, version.time_ns))
+    note_version(txn, *key, version.time_ns)
     if time_in(version.id) != version.time_ns:
         txn.delete(keys.object_id(*key, version.id))
     for depth, branch in reversed(list(enumerate(_branches(key)[:-1], 1))):

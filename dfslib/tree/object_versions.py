@@ -5,7 +5,8 @@ whose file has changed, it keeps the old content as a permanent version and begi
 file that has lost its last name is kept itself. One that lives on is copied, and the copy shares its blocks.
 
 An id never returns other bytes, so each write in place ends the current version. Programs write a file in many steps,
-and those states are *drafts*: one is kept only if it has lasted SETTLED_NS, or is deleted, replaced or emptied.
+and those states are *drafts*: one is kept only if it has lasted SETTLED_NS, or is deleted, replaced or emptied. A draft
+with a default retention is also kept if the next write changes or removes any of its bytes.
 
 A removed directory is permanent while it holds versions, so that history finds them by path.
 """
@@ -17,8 +18,8 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from dfslib.errors import NotPermitted
-from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId
-from dfslib.tree import keeping, keys, object_index, records, versions
+from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId, ObjectLock
+from dfslib.tree import buckets, keeping, keys, object_index, object_lock, records, versions
 from dfslib.tree.descriptions import describe, put_description
 from dfslib.tree.keeping import Keeper
 from dfslib.tree.lookup import is_below
@@ -27,6 +28,7 @@ from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.unlink import reap_tree, rmdir, unlink
 from dfslib.tree.versions import Reason, Version
 from dfslib.wire.bucket_config import Versioning
+from dfslib.wire.object_lock import LockConfiguration, NewLock
 from dfslib.wire.objects import NULL_VERSION, Original
 
 SETTLED_NS: Final = 60 * 10**9
@@ -129,6 +131,8 @@ class _Recorder:
                 self._note_inode(records.decode_attr(data), value)
         for changed in sorted((self._old.keys() | self._new.keys()) - self._keeper.recorded):
             made = self.change(changed, self._old.get(changed), self._new.get(changed))
+        for ino in sorted({file.attr.ino for file in self._old.values() if file.attr.lock is not None}):
+            self._unlock_if_moved_out(ino)
         for removed, directory in sorted(self._directories, key=lambda one: -len(one[0].key)):
             if versions.has_versions(txn, directory.attr.ino):
                 txn.delete(keys.abandoned(directory.attr.ino))
@@ -163,6 +167,8 @@ class _Recorder:
         if old == new:
             return
         txn, parent, name = self._txn, keys.parent_of(key), keys.name_of(key)
+        if old is not None and (dentry := records.decode_dentry(old)).type is FileType.DIRECTORY:
+            buckets.require_movable(txn.initial, parent, name, dentry.ino)
         if old is not None and (found := self._before.key_of(parent, name)) is not None and not self._is_staged(name):
             attr = records.named_attr(txn.initial, records.decode_dentry(old).ino)
             if attr.type is FileType.FILE:
@@ -185,7 +191,11 @@ class _Recorder:
             if old.is_dir and txn.get(keys.versioned(old.ino)) is not None:
                 self._forget(old.ino, is_empty=True)
             return
-        if old.type is not FileType.FILE or (new := records.decode_attr(data)).version == old.version:
+        if old.type is not FileType.FILE:
+            return
+        if (new := records.decode_attr(data)).version == old.version:
+            if old.lock is not None:
+                object_lock.require_same_object(txn, old, new, self._keeper.now_ns)
             return
         if not old.nlink:
             if (version := versions.find(txn, old.ino)) is not None and version.bucket:
@@ -221,7 +231,10 @@ class _Recorder:
         if last is not None and old is None:
             object_index.put(txn, key, replace(last, ended_ns=time_ns))
         elif last is not None and old is not None:
-            if (is_null and last.id == NULL_VERSION) or (is_in_place and self._is_overwritten(last, old.attr)):
+            if is_null and last.id == NULL_VERSION:
+                object_index.destroy(txn, key, last)
+            elif is_in_place and self._is_overwritten(last, old.attr):
+                self._set_lock(last.ino, None)  # the next draft gets its own
                 object_index.destroy(txn, key, last)
             else:
                 reason = Reason.DELETED if new is None else Reason.REPLACED
@@ -233,7 +246,7 @@ class _Recorder:
 
     def _is_overwritten(self, version: ObjectVersion, file: Attr) -> bool:
         """Return whether a write in place discards the version that it changes."""
-        if not version.is_draft:
+        if not version.is_draft or (file.lock is not None and not object_lock.has_only_gained_data(self._txn, file)):
             return False
         is_recent = self._keeper.now_ns - version.time_ns < SETTLED_NS
         return not file.size or (is_recent and file.ino not in self._keeper.emptied)
@@ -252,7 +265,33 @@ class _Recorder:
         is_created = file is not None and self._keeper.is_mount and txn.before(keys.inode(file.ino)) is None
         made = ObjectVersion(version_id, time_ns, MARKER if file is None else file.ino, 0, is_in_place or is_created)
         object_index.put(txn, key, made)
+        if file is not None:
+            self._lock_new(key.bucket, file)
         return made
+
+    def _lock_new(self, bucket: InodeId, file: Attr) -> None:
+        """Give a new version the lock that was requested or its bucket's default, in place of any that it brings."""
+        txn, keeper = self._txn, self._keeper
+        if (configuration := buckets.get_settings(txn, bucket).config.object_lock) is None and file.lock is None:
+            return
+        if file.lock is not None and file.nlink > 1:
+            before = records.find_attr(txn.initial, file.ino)
+            if before is not None and before.version == file.version:  # another key may have this version and lock
+                return
+        if configuration is None or keeper.original is not None:  # an imported version keeps the lock that it had
+            configuration = LockConfiguration()
+        self._set_lock(file.ino, object_lock.new_lock(txn, configuration, keeper.lock or NewLock(), keeper.now_ns))
+
+    def _unlock_if_moved_out(self, ino: InodeId) -> None:
+        """Remove the lock from a file that has left the versioned buckets. Its last version there has a copy."""
+        txn = self._txn
+        is_named = records.named_attr(txn, ino).nlink > 0
+        if is_named and not any(object_index.enclosing(txn, parent) for parent, _ in records.scan_names(txn, ino)):
+            self._set_lock(ino, None)
+
+    def _set_lock(self, ino: InodeId, lock: ObjectLock | None) -> None:
+        if (file := records.named_attr(self._txn, ino)).lock != lock:
+            records.put_attr(self._txn, replace(file, lock=lock))
 
     def _keep(self, key: ObjectKey, old: _File, reason: Reason, entry_ns: int) -> Version:
         """Make a permanent version of a file or directory as it was before the transaction."""

@@ -12,6 +12,8 @@ from typing import Annotated, Final
 import msgspec
 
 from dfslib.errors import InvalidArgument
+from dfslib.wire.lifecycle import Lifecycle
+from dfslib.wire.object_lock import LockConfiguration
 
 _CORS_METHODS: Final = ("DELETE", "GET", "HEAD", "POST", "PUT")
 CORS_RULES_MAX: Final = 100
@@ -74,6 +76,8 @@ class BucketConfig(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     tags: Annotated[dict[str, str], msgspec.Meta(max_length=TAGS_MAX)] | None = None
 
     versioning: Versioning | None = None
+    object_lock: LockConfiguration | None = None
+    lifecycle: Lifecycle | None = None
     policy: str | None = None
     public_access_block: PublicAccessBlock | None = None
     encryption: str | None = None

@@ -22,6 +22,8 @@ import msgspec
 from dfslib.model import FILE_SIZE_MAX, NAME_MAX, Attr, BlockId, BlockRef, Extent, InodeId, NodeId
 from dfslib.wire.bucket_config import NO_CONFIG, BucketConfig
 from dfslib.wire.conditions import NO_CONDITIONS, Conditions
+from dfslib.wire.lifecycle import Expiry
+from dfslib.wire.object_lock import NewLock, Retention
 from dfslib.wire.s3_actions import Action
 
 PARTS_MAX: Final = 10_000
@@ -185,6 +187,7 @@ class Multipart(msgspec.Struct, frozen=True, array_like=True):
     algorithm: Algorithm
     is_composite: bool
     acl: Acl | None = None
+    lock: NewLock | None = None
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -378,6 +381,7 @@ class CreateBucket(msgspec.Struct, frozen=True, array_like=True, tag=20):
 
     name: Name
     is_public: bool = False
+    has_lock: bool = False
 
 
 class DeleteBucket(msgspec.Struct, frozen=True, array_like=True, tag=21):
@@ -404,17 +408,20 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag=23):
     mtime_ns: int | None = None
     acl: Acl | None = None
     original: Original | None = None
+    lock: NewLock | None = None
 
 
 class Delete(msgspec.Struct, frozen=True, array_like=True, tag=24):
     """Remove an object if it exists or, outside a bucket, a file or a whole tree. Returns `Written`.
 
-    In a versioned bucket it adds a delete marker, unless `name` has a version id.
+    In a versioned bucket it adds a delete marker, unless `name` has a version id. With `bypass`, that version may be
+    retained in governance mode.
     """
 
     name: Name
     guard: Guard = UNGUARDED
     original: Original | None = None
+    bypass: bool = False
 
 
 class SetTags(msgspec.Struct, frozen=True, array_like=True, tag=25):
@@ -444,6 +451,21 @@ class SetAcl(msgspec.Struct, frozen=True, array_like=True, tag=19):
 
     name: Name
     acl: Acl
+
+
+class SetRetention(msgspec.Struct, frozen=True, array_like=True, tag=45):
+    """Set or remove a version's retention. Only with `bypass` can one in governance mode shrink. Returns `Written`."""
+
+    name: Name
+    retention: Retention | None
+    bypass: bool = False
+
+
+class SetHold(msgspec.Struct, frozen=True, array_like=True, tag=46):
+    """Place or remove a version's legal hold. Returns `Written`."""
+
+    name: Name
+    has_hold: bool
 
 
 class BeginMultipart(msgspec.Struct, frozen=True, array_like=True, tag=26):
@@ -491,7 +513,7 @@ Check = GetSigningKey | VerifyV2 | GetCors
 Read = FindBucket | Find | ListKeys | ListVersions | Prepare | ListParts | ListUploads | GetConfig
 Change = (
     CreateBucket | DeleteBucket | Configure | Put | Delete | SetTags | BeginMultipart | PutPart | BeginStaging | Stage
-    | Abort | SetAcl | SetBucketAcl
+    | Abort | SetAcl | SetBucketAcl | SetRetention | SetHold
 )  # fmt: skip
 Call = Check | ListBuckets | Read | Change | FindMany | Pin
 Named = Read | Change
@@ -556,6 +578,7 @@ class Found(msgspec.Struct, frozen=True, array_like=True, tag=33):
     is_marker: bool = False
     is_public: bool = False
     """Whether its ACL lets anyone read it. It is set only `with_acl`."""
+    expiry: Expiry | None = None
 
     @property
     def size(self) -> int:
@@ -635,6 +658,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True, tag=38, gc=False):
     version: int = 0
     version_id: str = ""
     is_marker: bool = False
+    expiry: Expiry | None = None
 
 
 ObjectResult = (

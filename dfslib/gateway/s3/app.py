@@ -21,8 +21,10 @@ from dfslib.gateway.s3 import (
     configuration,
     cors,
     encryption,
+    lifecycle,
     listing,
     multipart,
+    object_lock,
     reading,
     versioning,
     writing,
@@ -58,6 +60,11 @@ _ON_BUCKETS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
     ("GET", "location"): (buckets.get_location, Action.GET_BUCKET_LOCATION),
     ("GET", "versioning"): (versioning.get_versioning, Action.GET_BUCKET_VERSIONING),
     ("PUT", "versioning"): (versioning.put_versioning, Action.PUT_BUCKET_VERSIONING),
+    ("GET", "object-lock"): (object_lock.get_configuration, Action.GET_BUCKET_OBJECT_LOCK_CONFIGURATION),
+    ("PUT", "object-lock"): (object_lock.put_configuration, Action.PUT_BUCKET_OBJECT_LOCK_CONFIGURATION),
+    ("GET", "lifecycle"): (lifecycle.get_lifecycle, Action.GET_LIFECYCLE_CONFIGURATION),
+    ("PUT", "lifecycle"): (lifecycle.put_lifecycle, Action.PUT_LIFECYCLE_CONFIGURATION),
+    ("DELETE", "lifecycle"): (lifecycle.delete_lifecycle, Action.PUT_LIFECYCLE_CONFIGURATION),
     ("GET", "acl"): (acls.get_bucket_acl, Action.GET_BUCKET_ACL),
     ("PUT", "acl"): (acls.put_bucket_acl, Action.PUT_BUCKET_ACL),
     ("GET", "cors"): (cors.get_cors, Action.GET_BUCKET_CORS),
@@ -89,6 +96,10 @@ _ON_OBJECTS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
     ("DELETE", "tagging"): (writing.delete_tagging, Action.DELETE_OBJECT_TAGGING),
     ("GET", "acl"): (acls.get_object_acl, Action.GET_OBJECT_ACL),
     ("PUT", "acl"): (acls.put_object_acl, Action.PUT_OBJECT_ACL),
+    ("GET", "retention"): (object_lock.get_retention, Action.GET_OBJECT_RETENTION),
+    ("PUT", "retention"): (object_lock.put_retention, Action.PUT_OBJECT_RETENTION),
+    ("GET", "legal-hold"): (object_lock.get_hold, Action.GET_OBJECT_LEGAL_HOLD),
+    ("PUT", "legal-hold"): (object_lock.put_hold, Action.PUT_OBJECT_LEGAL_HOLD),
     ("POST", "uploads"): (multipart.create, Action.PUT_OBJECT),
     ("PUT", "uploadId"): (multipart.put_part, Action.PUT_OBJECT),
     ("POST", "uploadId"): (multipart.complete, Action.PUT_OBJECT),
@@ -97,10 +108,10 @@ _ON_OBJECTS: Final[dict[tuple[str, str], tuple[_Operation, Action]]] = {
 }
 """The operations and their actions, by method and by the parameter that selects them."""
 _SUBRESOURCES: Final = frozenset({
-    "abac", "accelerate", "analytics", "encryption", "intelligent-tiering", "inventory", "legal-hold", "lifecycle",
-    "logging", "metadataConfiguration", "metadataTable", "metrics", "notification", "object-lock",
+    "abac", "accelerate", "analytics", "encryption", "intelligent-tiering", "inventory", "logging",
+    "metadataConfiguration", "metadataTable", "metrics", "notification",
     "ownershipControls", "policy", "policyStatus", "publicAccessBlock", "replication", "requestPayment", "restore",
-    "retention", "select", "session", "torrent", "website",
+    "select", "session", "torrent", "website",
 }).union(name for _, name in (*_ON_BUCKETS, *_ON_OBJECTS) if name)  # fmt: skip
 """The parameters that select an operation of S3. One that DFS lacks gets 501."""
 _WRITING: Final = frozenset({("PUT", ""), ("POST", "uploads"), ("PUT", "uploadId"), ("POST", "uploadId")})

@@ -13,6 +13,7 @@ from dfslib.gateway.s3 import documents
 from dfslib.gateway.s3.bodies import read_bytes
 from dfslib.gateway.s3.documents import OWNER, document, element, fields, timestamp
 from dfslib.gateway.s3.errors import S3Error, not_implemented
+from dfslib.gateway.s3.object_lock import is_true
 from dfslib.gateway.s3.request import Request
 from dfslib.wire import objects as wire
 from dfslib.wire.buckets import is_bucket_name
@@ -63,7 +64,8 @@ async def create(cluster: Cluster, request: Request) -> web.Response:
             raise not_implemented(f"{other} in the configuration of a bucket")
     if (acl := BUCKET_ACLS.get(canned := request.headers.get("x-amz-acl", ""))) is None:
         raise not_implemented(f"the ACL {canned!r:.60}")
-    call = wire.CreateBucket(request.name, is_public=acl is not wire.BucketAcl.PRIVATE)
+    has_lock = is_true(request.headers, "x-amz-bucket-object-lock-enabled")
+    call = wire.CreateBucket(request.name, acl is not wire.BucketAcl.PRIVATE, has_lock)
     try:
         await cluster.namenode.call(request.caller, call, wire.Written)
     except Exists as error:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import re
+from collections.abc import Collection, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Final
 from xml.etree.ElementTree import Element
@@ -23,6 +24,7 @@ _NODES_MAX: Final = 100_000
 """Elements and attributes: enough for 10,000 parts with every kind of checksum."""
 _IN_THREAD_BYTES: Final = 32 << 10
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_NUMBER: Final = re.compile(r"-?\d{1,18}", re.ASCII)
 
 
 class Xml(str):
@@ -85,6 +87,52 @@ def _parse(data: bytes) -> Element:
     for one in top.iter():
         one.tag = one.tag.rpartition("}")[2]
     return top
+
+
+def children(
+    parent: Element, plain: Collection[str], *, nested: Collection[str] = (), repeated: str = ""
+) -> dict[str, Element]:
+    """Return the children of an element by tag. Raises S3Error if it has text, or any other child, or one twice.
+
+    Those that are `plain` hold text, and those that are `nested` elements. One tag may be `repeated`.
+    """
+    if any(text and text.strip() for text in (parent.text, *(one.tail for one in parent))):
+        raise malformed(f"{parent.tag} must hold elements, not text")
+    found: dict[str, Element] = {}
+    for one in parent:
+        if one.tag not in (*plain, *nested, repeated):
+            raise malformed(f"DFS does not support {one.tag!r:.60} in {parent.tag}")
+        if one.tag in found and one.tag != repeated:
+            raise malformed(f"{parent.tag} can have only one {one.tag}")
+        if len(one) and one.tag in plain:
+            raise malformed(f"{one.tag} must hold text, not elements")
+        found[one.tag] = one
+    return found
+
+
+def word(found: Mapping[str, Element], tag: str, allowed: Collection[str]) -> str:
+    """Return the text of one of `children`. Raises S3Error unless it is there, and is one of `allowed`."""
+    if (text := (found[tag].text or "").strip() if tag in found else "") not in allowed:
+        raise malformed(f"{tag} must be {' or '.join(allowed)}")
+    return text
+
+
+def number_in(found: Mapping[str, Element], tag: str) -> int | None:
+    """Return the whole number in one of `children`, or None if that is missing. Raises S3Error."""
+    if tag not in found:
+        return None
+    if _NUMBER.fullmatch(text := (found[tag].text or "").strip()) is None:
+        raise malformed(f"{tag} must be a whole number of up to 18 digits")
+    return int(text)
+
+
+def parse_time(text: str) -> datetime | None:
+    """Return a time in ISO 8601 as UTC, which it is assumed to be without a zone. Return None if it is not valid."""
+    try:
+        moment = datetime.fromisoformat(text.strip().upper())
+        return moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
+    except (ValueError, OverflowError):
+        return None
 
 
 def malformed(reason: str) -> S3Error:

@@ -11,9 +11,10 @@ from dfslib.transfer.body import StalledBody
 _STATUSES: Final = {
     403: "AccessDenied AccessForbidden InvalidAccessKeyId RequestTimeTooSkewed SignatureDoesNotMatch",
     404: "NoSuchBucket NoSuchCORSConfiguration NoSuchKey NoSuchTagSet NoSuchUpload NoSuchVersion "
-    "NoSuchBucketPolicy NoSuchPublicAccessBlockConfiguration ServerSideEncryptionConfigurationNotFoundError",
+    "NoSuchBucketPolicy NoSuchPublicAccessBlockConfiguration ServerSideEncryptionConfigurationNotFoundError "
+    "NoSuchLifecycleConfiguration NoSuchObjectLockConfiguration ObjectLockConfigurationNotFoundError",
     405: "MethodNotAllowed",
-    409: "BucketAlreadyExists BucketNotEmpty ConditionalRequestConflict KeyConflict",
+    409: "BucketAlreadyExists BucketNotEmpty ConditionalRequestConflict InvalidBucketState KeyConflict",
     411: "MissingContentLength",
     412: "PreconditionFailed",
     416: "InvalidRange",
@@ -28,6 +29,7 @@ _STATUS_OF: Final = {code: status for status, codes in _STATUSES.items() for cod
 _CODES: Final[dict[type[DfsError], str]] = {
     errors.AccessDenied: "AccessDenied",
     errors.BlockGone: "ServiceUnavailable",
+    errors.BucketState: "InvalidBucketState",
     errors.ChecksumMismatch: "BadDigest",
     errors.ConditionFailed: "PreconditionFailed",
     errors.Exists: "KeyConflict",
@@ -41,6 +43,7 @@ _CODES: Final[dict[type[DfsError], str]] = {
     errors.LimitReached: "SlowDown",
     errors.MalformedPolicy: "MalformedPolicy",
     errors.NameTooLong: "KeyTooLongError",
+    errors.NoObjectLock: "InvalidRequest",
     errors.NoSpace: "InsufficientStorage",
     errors.NoSuchBucket: "NoSuchBucket",
     errors.NoSuchUpload: "NoSuchUpload",

@@ -25,6 +25,7 @@ from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body
 from dfslib.gateway.s3.buckets import find_bucket
 from dfslib.gateway.s3.documents import document, fields
 from dfslib.gateway.s3.errors import S3Error
+from dfslib.gateway.s3.object_lock import lock_in_headers
 from dfslib.gateway.s3.request import Request, check_key, to_bytes, to_text
 from dfslib.gateway.s3.writing import store_object
 from dfslib.transfer.body import send_continue
@@ -82,7 +83,7 @@ async def post_object(cluster: Cluster, authenticator: Authenticator, request: R
     if not (redirect.isascii() and redirect.isprintable()):
         raise S3Error("InvalidArgument", "success_action_redirect must be a URL")
     body = Body(_content(file, request), form, sizes)
-    headers = await store_object(cluster, caller, name, body, template, UNGUARDED, acl)
+    headers = await store_object(cluster, caller, name, body, template, UNGUARDED, acl, lock_in_headers(form))
     headers["Location"] = request.location(name)
     if redirect:
         result = urlencode({"bucket": name.bucket, "key": name.key, "etag": headers["ETag"]})

@@ -34,7 +34,6 @@ _UNSUPPORTED: Final = {
     "x-amz-server-side-encryption-context": "encryption with a key management service",
     "x-amz-server-side-encryption-customer-": "encryption with a key of the client",
     "x-amz-copy-source-server-side-encryption": "encryption with a key of the client",
-    "x-amz-object-lock-": "object lock",
     "x-amz-grant-": "access control lists",
     "x-amz-website-": "websites",
     "x-amz-write-offset-": "appending to an object",
@@ -46,7 +45,6 @@ _UNSUPPORTED: Final = {
 _UNSUPPORTED_PREFIXES: Final = tuple(_UNSUPPORTED)
 _ONLY: Final = {
     "x-amz-storage-class": ("STANDARD", "REDUCED_REDUNDANCY"),
-    "x-amz-bucket-object-lock-enabled": ("false", "False"),
     "x-amz-object-ownership": ("BucketOwnerEnforced", "BucketOwnerPreferred"),
 }
 """The values of these headers that DFS can honour."""

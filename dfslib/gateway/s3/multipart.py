@@ -18,6 +18,7 @@ from dfslib.gateway.s3.acls import object_acl
 from dfslib.gateway.s3.bodies import Body, read_document
 from dfslib.gateway.s3.documents import OWNER, document, element, fields, malformed, timestamp
 from dfslib.gateway.s3.errors import S3Error
+from dfslib.gateway.s3.object_lock import lock_in_headers
 from dfslib.gateway.s3.reading import part_number
 from dfslib.gateway.s3.request import Request, check_key, parse_number, to_text
 from dfslib.gateway.s3.versioning import new_version_headers, original_of
@@ -69,7 +70,12 @@ async def create(cluster: Cluster, request: Request) -> web.Response:
     is_composite = checksums.is_composite(algorithm, headers.get(checksums.TYPE_HEADER, ""))
     acl = await object_acl(cluster, request)
     settings = Multipart(
-        metadata.stored_headers(headers), metadata.tags_in_header(headers), algorithm, is_composite, acl
+        metadata.stored_headers(headers),
+        metadata.tags_in_header(headers),
+        algorithm,
+        is_composite,
+        acl,
+        lock_in_headers(headers),
     )
     written = await cluster.namenode.call(request.caller, wire.BeginMultipart(name, nonce, settings), Written)
     kind = _checksum_type(settings)
@@ -176,7 +182,9 @@ async def _join(cluster: Cluster, request: Request, listed: list[Element]) -> tu
         upload, version, [part.number for part in parts], PartList([part.size for part in parts], sums)
     )
     guard = metadata.write_guard(request.headers)
-    put = wire.Put(request.name, joined, description, guard, acl=settings.acl, original=original_of(request))
+    put = wire.Put(
+        request.name, joined, description, guard, acl=settings.acl, original=original_of(request), lock=settings.lock
+    )
     return description, await cluster.namenode.call(request.caller, put, Written, is_long=True)
 
 

@@ -13,6 +13,7 @@ from dfslib.gateway.node import Cluster
 from dfslib.gateway.s3 import checksums
 from dfslib.gateway.s3.documents import document, element, fields, joined
 from dfslib.gateway.s3.errors import S3Error
+from dfslib.gateway.s3.lifecycle import expiry_headers
 from dfslib.gateway.s3.metadata import (
     as_ascii,
     checksum_headers,
@@ -20,6 +21,7 @@ from dfslib.gateway.s3.metadata import (
     is_sendable,
     validators_of,
 )
+from dfslib.gateway.s3.object_lock import lock_headers
 from dfslib.gateway.s3.request import Request, parse_number
 from dfslib.gateway.s3.versioning import version_headers
 from dfslib.model import FILE_SIZE_MAX
@@ -105,6 +107,10 @@ def _headers(request: Request, found: Found) -> dict[str, str]:
         headers["x-amz-tagging-count"] = str(len(description.tags))
     if found.version_id:
         headers["x-amz-version-id"] = found.version_id
+    if found.attr.lock is not None and request.caller.key:
+        headers |= lock_headers(found.attr.lock)
+    if found.expiry is not None:
+        headers |= expiry_headers(found.expiry)
     headers["X-Content-Type-Options"] = "nosniff"
     headers["ETag"] = f'"{description.etag}"'
     headers["Last-Modified"] = http_date(found.attr.mtime_ns)

@@ -10,6 +10,7 @@ from dfslib.gateway.s3.bodies import read_document
 from dfslib.gateway.s3.configuration import get_config, set_config
 from dfslib.gateway.s3.documents import document, fields, malformed
 from dfslib.gateway.s3.errors import S3Error, not_implemented
+from dfslib.gateway.s3.lifecycle import expiry_headers
 from dfslib.gateway.s3.request import Request
 from dfslib.wire.bucket_config import Versioning
 from dfslib.wire.objects import NULL_VERSION, ORIGINAL_ID_HEADER, ORIGINAL_TIME_HEADER, Found, Original, Written
@@ -51,5 +52,5 @@ def version_headers(result: Found | Written) -> dict[str, str]:
 
 
 def new_version_headers(written: Written) -> dict[str, str]:
-    """Return the header for a new object. As in S3, there is none while versioning is suspended."""
-    return {} if written.version_id == NULL_VERSION else version_headers(written)
+    """Return the headers for a new object. As in S3, it has no version id while versioning is suspended."""
+    return expiry_headers(written.expiry) | ({} if written.version_id == NULL_VERSION else version_headers(written))

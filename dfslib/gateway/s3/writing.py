@@ -19,10 +19,12 @@ from dfslib.gateway.s3.acls import object_acl
 from dfslib.gateway.s3.bodies import OBJECT_BYTES_MAX, Body, read_document
 from dfslib.gateway.s3.documents import Xml, document, element, fields, malformed, timestamp
 from dfslib.gateway.s3.errors import S3Error, not_implemented, s3_error
+from dfslib.gateway.s3.object_lock import lock_in_headers, wants_bypass
 from dfslib.gateway.s3.request import Request, check_key, check_version_id, to_bytes
 from dfslib.gateway.s3.versioning import new_version_headers, original_of, version_headers
 from dfslib.wire import objects as wire
 from dfslib.wire.conditions import Conditions
+from dfslib.wire.object_lock import NewLock
 from dfslib.wire.objects import Acl, Caller, Description, Found, Name, Written
 from dfslib.wire.ranges import ByteRange
 
@@ -41,14 +43,16 @@ async def put_object(cluster: Cluster, request: Request) -> web.Response:
     headers = request.headers
     template = Description("", headers=metadata.stored_headers(headers), tags=metadata.tags_in_header(headers))
     body, guard = Body.of(request, OBJECT_BYTES_MAX), metadata.write_guard(headers)
-    acl, original = await object_acl(cluster, request), original_of(request)
-    written = await store_object(cluster, request.caller, request.name, body, template, guard, acl, original=original)
+    acl, original, lock = await object_acl(cluster, request), original_of(request), lock_in_headers(headers)
+    written = await store_object(
+        cluster, request.caller, request.name, body, template, guard, acl, lock, original=original
+    )
     return web.Response(headers=written)
 
 
 async def store_object(
     cluster: Cluster, caller: Caller, name: Name, body: Body, template: Description, guard: wire.Guard, acl: Acl | None,
-    *, original: wire.Original | None = None,
+    lock: NewLock | None, *, original: wire.Original | None = None,
 ) -> dict[str, str]:  # fmt: skip
     """Store a body as an object with the headers and tags of `template`, and return the headers of the response."""
 
@@ -59,11 +63,11 @@ async def store_object(
         caller,
         wire.Prepare(name, body.size or 0, guard),
         body.pieces(),
-        lambda source: wire.Put(name, source, describe(), guard, acl=acl, original=original),
+        lambda source: wire.Put(name, source, describe(), guard, acl=acl, original=original, lock=lock),
         is_sized=body.size is not None,
     )
     headers = metadata.written_headers(describe())
-    return headers | new_version_headers(written) if written.version_id else headers
+    return headers | new_version_headers(written) if written.version_id or written.expiry else headers
 
 
 Copy = Callable[[Cluster, Request, Name, Found], Awaitable[web.Response]]
@@ -123,7 +127,12 @@ async def _copy(cluster: Cluster, request: Request, source: Name, found: Found) 
     )
     copied = wire.Copied(source, found.attr.ino, found.attr.version, 0, found.size)
     put = wire.Put(
-        request.name, copied, description, metadata.write_guard(headers), acl=await object_acl(cluster, request)
+        request.name,
+        copied,
+        description,
+        metadata.write_guard(headers),
+        acl=await object_acl(cluster, request),
+        lock=lock_in_headers(headers),
     )
     written = await cluster.namenode.call(caller, put, Written, is_long=True)
     return document(
@@ -146,7 +155,8 @@ def _is_replaced(request: Request, what: str) -> bool:
 
 
 async def delete_object(cluster: Cluster, request: Request) -> web.Response:
-    delete = wire.Delete(request.name, metadata.write_guard(request.headers), original=original_of(request))
+    guard = metadata.write_guard(request.headers)
+    delete = wire.Delete(request.name, guard, original_of(request), _bypass(request, request.name))
     written = await cluster.namenode.call(request.caller, delete, Written)
     return web.Response(status=204, headers=version_headers(written) if written.version_id else None)
 
@@ -193,7 +203,12 @@ async def _delete_listed(cluster: Cluster, request: Request, listed: Element) ->
         raise not_implemented("conditions on the size or time of an object")
     etag = listed.findtext("ETag", "")[:100]
     guard = wire.Guard(Conditions(metadata.quoted(etag))) if etag else wire.UNGUARDED
-    return await cluster.namenode.call(request.caller, wire.Delete(name, guard), Written)
+    return await cluster.namenode.call(request.caller, wire.Delete(name, guard, bypass=_bypass(request, name)), Written)
+
+
+def _bypass(request: Request, name: Name) -> bool:
+    """Return whether a delete asks to bypass governance mode. That concerns only one that destroys a version."""
+    return bool(name.version_id) and wants_bypass(request)
 
 
 async def put_tagging(cluster: Cluster, request: Request) -> web.Response:

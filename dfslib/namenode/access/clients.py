@@ -209,11 +209,11 @@ class Clients:
     def may_risk_data(self, who: Principal) -> bool:
         """Whether an admin may admit a server, or remove one that has the last replica of a block.
 
-        Either can destroy locked snapshots, so while a lock is in force it takes the cluster's key. In a cluster that
-        needs no tokens, nobody can be kept from it.
+        Either can destroy locked snapshots and S3 versions, so while such a lock is in force it takes the cluster's
+        key. In a cluster that needs no tokens, nobody can be kept from it.
         """
         return who.is_trusted or not self._engine.read(
-            lambda txn: self._needs_token(txn) and lock_clock.read(txn).is_running
+            lambda txn: self._needs_token(txn) and lock_clock.read(txn).binds_admins
         )
 
     def had_admin(self) -> bool:

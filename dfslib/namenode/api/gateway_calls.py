@@ -32,6 +32,7 @@ from dfslib.namenode.api.s3.callers import Callers
 from dfslib.namenode.api.s3.queries import Find
 from dfslib.namenode.api.webdav.calls import WebDavCalls
 from dfslib.namenode.files.service import FileService
+from dfslib.namenode.lifecycle.expiring import expiry_of
 from dfslib.namenode.operations.by_path import literal
 from dfslib.namenode.operations.by_path.changes import Put, Store
 from dfslib.namenode.operations.by_path.contents import Content, Copied, Joined, Source, Uploaded
@@ -219,7 +220,8 @@ class GatewayCalls:
             version_id, is_marker = "", False  # it is that of another bucket, in or around this one
         if attr is None:
             return wire.Written(version_id=version_id, is_marker=is_marker)
-        return wire.Written(attr.ino, attr.mtime_ns, done.created, attr.version, version_id, is_marker)
+        expiry = self._engine.read(partial(expiry_of, call.name, attr)) if isinstance(call, wire.Put) else None
+        return wire.Written(attr.ino, attr.mtime_ns, done.created, attr.version, version_id, is_marker, expiry)
 
     def _guarded(self, call: _Call, context: Context) -> tuple[Context, Locks | None]:
         """Add a call's preconditions to its context, and return that with the locks, which only WebDAV obeys."""
@@ -307,7 +309,9 @@ def _store_of(call: wire.Prepare | wire.Put | wire.PutPart | wire.Stage, locks: 
     if not isinstance(call, wire.Put):
         return put
     change = AttrChange(mtime_ns=call.mtime_ns if call.original is None else call.original.time_ns)
-    return replace(put, description=call.description, acl=call.acl, change=change, original=call.original)
+    return replace(
+        put, description=call.description, acl=call.acl, change=change, original=call.original, lock=call.lock
+    )
 
 
 def _source_of(source: wire.Staged | wire.Copied | wire.Joined, context: Context) -> Source:

@@ -58,9 +58,10 @@ class EnableErasure(Operation, frozen=True):
                 raise InvalidArgument(
                     f"{scheme} survives {failures}, fewer than the present {present}: pass `--force` to accept that"
                 )
-            if lock_clock.read(txn).is_running:
+            if lock_clock.read(txn).binds_admins:
                 raise NotPermitted(
-                    f"cannot lower the redundancy while snapshots are locked: {scheme} has too few parity shards"
+                    f"cannot lower the redundancy while snapshots or S3 versions are locked: {scheme} has too few "
+                    "parity shards"
                 )
             replaces = top.replication if replicas == REPLICATION_ALL else replicas
         if old is None:

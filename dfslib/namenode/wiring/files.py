@@ -54,6 +54,7 @@ from dfslib.namenode.history.space.datanode_space import DatanodeSpace
 from dfslib.namenode.history.space.meter import Meter
 from dfslib.namenode.history.space.own_disk import OwnDisk
 from dfslib.namenode.history.version_expiry import VersionExpiry
+from dfslib.namenode.lifecycle.job import LifecycleJob
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps
@@ -216,6 +217,7 @@ class Files:
         ticker = lock_clock.Ticker(store.engine, context.ports.clock)
         context.jobs.add("lock clock", ticker.run_once, every_s=lock_clock.CHECK_EVERY_S)
         context.jobs.add("version expiry", VersionExpiry(engine, wall_ns).run_once, every_s=2)
+        context.jobs.add("lifecycle rules", LifecycleJob(engine, service, context.ports.clock).run_once, every_s=1)
         context.jobs.add("schedules", self.scheduler.run_once, every_s=2)
         context.jobs.add("sessions", self.sessions.tick, every_s=0.5)
         context.jobs.add("WebDAV locks", locker.run_once, every_s=1)

@@ -185,6 +185,11 @@ read  GET    bucket uploads
 read  GET    bucket location
 read  GET    bucket versioning
 whole PUT    bucket versioning
+read  GET    bucket object-lock
+whole PUT    bucket object-lock
+read  GET    bucket lifecycle
+whole PUT    bucket lifecycle
+whole DELETE bucket lifecycle
 read  GET    bucket acl
 write PUT    bucket acl
 read  GET    bucket cors
@@ -214,6 +219,10 @@ write PUT    object tagging
 write DELETE object tagging
 read  GET    object acl
 write PUT    object acl
+read  GET    object retention
+write PUT    object retention
+read  GET    object legal-hold
+write PUT    object legal-hold
 write POST   object uploads
 write PUT    object uploadId
 write POST   object uploadId
@@ -230,6 +239,11 @@ S3_BODIES = {
     "delete": b"<Delete><Object><Key>file</Key></Object></Delete>",
     "tagging": b"<Tagging><TagSet></TagSet></Tagging>",
     "versioning": b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+    "object-lock": b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
+    "retention": b"<Retention/>",
+    "legal-hold": b"<LegalHold><Status>OFF</Status></LegalHold>",
+    "lifecycle": b"<LifecycleConfiguration><Rule><Status>Disabled</Status><Expiration><Days>1</Days></Expiration>"
+    b"</Rule></LifecycleConfiguration>",
     "uploadId": b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>%b</ETag></Part>"
     b"</CompleteMultipartUpload>" % md5(b"part").hexdigest().encode(),
 }

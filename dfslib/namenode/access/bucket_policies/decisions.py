@@ -102,6 +102,14 @@ def _actions_of(call: wire.Named, action: Action) -> Iterator[Action]:
             yield Action.PUT_OBJECT_ACL
         if first[1]:
             yield Action.PUT_OBJECT_TAGGING
+    if isinstance(call, wire.Delete | wire.SetRetention) and call.bypass:
+        yield Action.BYPASS_GOVERNANCE_RETENTION
+    elif isinstance(call, wire.Put | wire.BeginMultipart):
+        lock = call.lock if isinstance(call, wire.Put) else call.settings.lock
+        if lock is not None and lock.retention is not None:
+            yield Action.PUT_OBJECT_RETENTION
+        if lock is not None and lock.has_hold is not None:
+            yield Action.PUT_OBJECT_LEGAL_HOLD
 
 
 def _written_by(call: wire.Named) -> tuple[wire.Acl | None, dict[str, str]] | None:

@@ -180,8 +180,8 @@ class ClusterRoutes:
     def _require_key_if_locked(self, request: web.Request, action: str) -> None:
         if not self._acceptance.clients.may_risk_data(principal_of(request)):
             raise AccessDenied(
-                f"{action} needs the cluster's key while snapshots are locked, so that a stolen token cannot destroy "
-                "their data: add `--data-dir FOLDER` on the namenode's host, or `--secret-file FILE`"
+                f"{action} needs the cluster's key while snapshots or S3 versions are locked, so that a stolen token "
+                "cannot destroy their data: add `--data-dir FOLDER` on the namenode's host, or `--secret-file FILE`"
             )
 
     async def restore(self, request: web.Request) -> web.Response:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from dfslib.errors import InvalidArgument, NoSuchBucket, NotFound
-from dfslib.namenode.api.s3 import changes, configuration, queries
+from dfslib.namenode.api.s3 import changes, configuration, locks, queries
 from dfslib.namenode.api.s3.listing import ListKeys
 from dfslib.namenode.api.s3.version_listing import ListVersions
 from dfslib.namenode.files.service import FileService
@@ -52,10 +52,12 @@ def is_for_directory(call: object) -> bool:
 def operation_of(call: object, who: Principal) -> Operation:
     match call:
         case wire.Delete(name) if name.version_id:
-            return DeleteVersion(place_of(name, any_entry), name.version_id, who.scope)
+            return DeleteVersion(place_of(name, any_entry), name.version_id, who.scope, who if call.bypass else None)
         case wire.Delete(name, original=original):
             return Delete(place_of(name, existing_object), RemovalKind.EITHER, scope=who.scope, original=original)
         case wire.Put(name, source, wire.Description() as description, acl=acl):
+            if call.lock is not None:
+                raise InvalidArgument("a key that ends in a slash is a directory, which has no versions to lock")
             copied = object_at(source.source) if isinstance(source, wire.Copied) else None
             return changes.PutMarker(place_of(name, marker_or_new), description, acl, copied)
         case wire.SetTags(name, tags):
@@ -68,8 +70,13 @@ def operation_of(call: object, who: Principal) -> Operation:
             return configuration.SetBucketAcl(place_of(wire.Name(name.bucket), any_entry), bucket_acl, who)
         case wire.DeleteBucket(name):
             return changes.DeleteBucket(place_of(wire.Name(name.bucket), any_entry), who.scope)
-        case wire.CreateBucket(name, is_public):
-            return changes.CreateBucket(place_of(wire.Name(name.bucket), any_entry), is_public)
+        case wire.SetRetention(name, retention, bypass):
+            return locks.SetRetention(object_at(name), retention, who if bypass else None)
+        case wire.SetHold(name, has_hold):
+            return locks.SetHold(object_at(name), has_hold, who)
+        case wire.CreateBucket(name, is_public, has_lock):
+            place = place_of(wire.Name(name.bucket), any_entry)
+            return changes.CreateBucket(place, is_public, who if has_lock else None)
     raise InvalidArgument("an object needs a description")
 
 

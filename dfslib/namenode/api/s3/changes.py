@@ -9,11 +9,13 @@ from msgspec.structs import replace
 
 from dfslib.errors import Exists, InvalidArgument, NotEmpty, NotPermitted
 from dfslib.model import FileType, InodeId
+from dfslib.namenode.api.s3.configuration import configure
 from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
 from dfslib.namenode.operations.by_path.versioned import opened, version_id_of
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import READ, SEARCH, may, require
 from dfslib.tree import buckets, object_index, records
@@ -26,18 +28,25 @@ from dfslib.tree.operations.operation import Done, user_of
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.xattr import set_xattr
+from dfslib.wire.bucket_config import BucketConfig, Versioning
 from dfslib.wire.buckets import is_bucket_name
+from dfslib.wire.object_lock import LockConfiguration
 from dfslib.wire.objects import Acl, Description
 
 _EMPTY_DIRECTORIES_MAX: Final = 10_000
+_WITH_LOCK: Final = BucketConfig(versioning=Versioning.ENABLED, object_lock=LockConfiguration())
 
 
 class CreateBucket(PathOperation, frozen=True):
-    """Create a bucket unless it exists. Raises Exists if its name is taken, or if it should be public and is not."""
+    """Create a bucket unless it exists. Raises Exists if its name is taken, or if it lacks what is asked for.
+
+    With `locker`, it gets versioning and object lock, as that client would set them.
+    """
 
     action = "create-bucket"
 
     is_public: bool
+    locker: Principal | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         if not is_bucket_name(name := self.place.target.bucket or ""):
@@ -47,10 +56,14 @@ class CreateBucket(PathOperation, frozen=True):
                 raise Exists("the bucket exists, and belongs to another user")
             if self.is_public and not buckets.get_settings(txn, bucket.attr.ino).is_public:
                 raise Exists("the bucket exists, and is private: use PutBucketAcl to make it public")
+            if self.locker is not None and buckets.get_settings(txn, bucket.attr.ino).config.object_lock is None:
+                raise Exists("the bucket exists without object lock: enable its versioning, and then object lock")
             return Done(bucket.attr)
         made = buckets.create_bucket(txn, name, now_ns)
         if self.is_public:
             made = buckets.set_public(txn, get_bucket(txn, name), now_ns, is_public=True)
+        if self.locker is not None:
+            configure(txn, get_bucket(txn, name), ["versioning", "object_lock"], _WITH_LOCK, self.locker, now_ns)
         return Done(made, created=True)
 
 

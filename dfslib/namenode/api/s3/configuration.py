@@ -8,14 +8,14 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.errors import AccessDenied, InvalidArgument
+from dfslib.errors import AccessDenied, BucketState, InvalidArgument
 from dfslib.model import ROOT
 from dfslib.namenode.access.bucket_policies.binding import bind, grantor_of
 from dfslib.namenode.operations.by_path.changes import PathOperation
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.principal import Principal
 from dfslib.security.modes import SEARCH, WRITE, require
-from dfslib.tree import buckets, object_index, records
+from dfslib.tree import buckets, lifecycle_queue, object_index, records
 from dfslib.tree.buckets import Bucket
 from dfslib.tree.exports import require_entries
 from dfslib.tree.lookup import is_below
@@ -87,6 +87,21 @@ def _apply_policy(txn: Txn, change: Configuring) -> None:
     buckets.put_settings(txn, ino, replace(settings, bound=bound))
 
 
+def _apply_object_lock(_: Txn, change: Configuring) -> None:
+    if change.new.object_lock is not None:
+        change.new.object_lock.check()
+    elif change.old.object_lock is not None:
+        raise BucketState("object lock cannot be turned off: remove only the default retention")
+
+
+def _apply_lifecycle(txn: Txn, change: Configuring) -> None:
+    if change.new.lifecycle is not None:
+        (named := change.new.lifecycle.with_ids()).check()
+        settings = buckets.get_settings(txn, ino := change.bucket.attr.ino)
+        buckets.put_settings(txn, ino, replace(settings, config=replace(settings.config, lifecycle=named)))
+        lifecycle_queue.set_clock(txn, change.now_ns // 10**9)
+
+
 KINDS: Final = {
     "cors": Kind(Setter.WRITER, _check_cors),
     "tags": Kind(Setter.WRITER, lambda _, change: check_tags(change.new.tags or {})),
@@ -94,6 +109,8 @@ KINDS: Final = {
     "public_access_block": Kind(Setter.MANAGER),
     "policy": Kind(Setter.MANAGER, _apply_policy),
     "versioning": Kind(Setter.OWNER, _apply_versioning),
+    "object_lock": Kind(Setter.OWNER, _apply_object_lock),
+    "lifecycle": Kind(Setter.OWNER, _apply_lifecycle),
 }
 """By field name, in the order in which several are applied."""
 

@@ -10,6 +10,7 @@ from dfslib.errors import AccessDenied, IsDeleteMarker, NotFound
 from dfslib.model import Attr, FileType
 from dfslib.namenode.access.bucket_policies.decisions import has_public_policy
 from dfslib.namenode.access.views import ReadView
+from dfslib.namenode.lifecycle.expiring import expiry_of
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import ANYONE, is_public_object, is_publishable
@@ -100,11 +101,12 @@ class Find(Query[wire.Found], frozen=True):
         description = describe(txn, attr)
         parts = find_parts(txn, attr, description) if call.with_parts else None
         version_id = "" if txn.get(keys.VERSIONED) is None else version_id_of(txn, self.place.target, attr)
+        expiry = expiry_of(call.name, attr, txn)
         end = 0 if attr.is_dir else min(call.end, attr.size)
         if call.with_acl:
             return wire.Found(attr, description, version_id=version_id, is_public=self._is_public(txn, attr))
         if call.start >= end:
-            return wire.Found(attr, description, parts=parts, version_id=version_id)
+            return wire.Found(attr, description, parts=parts, version_id=version_id, expiry=expiry)
         txn = txn if attr.nlink else unrestricted(txn)  # a user's view hides sealed files
         extents, rest = read_some(txn, attr.ino, call.start, end, _EXTENTS_MAX)
         holders, deferred = locate_blocks(txn, extents, _DEFERRED_BYTES_MAX)
@@ -113,7 +115,7 @@ class Find(Query[wire.Found], frozen=True):
                 extents, rest = extents[:index], extent.offset
                 break
         end = end if rest is None else rest
-        return wire.Found(attr, description, end, extents, holders, deferred, parts, version_id)
+        return wire.Found(attr, description, end, extents, holders, deferred, parts, version_id, expiry=expiry)
 
     def _is_public(self, txn: ReadTxn, attr: Attr) -> bool:
         settings = buckets.get_settings(txn, get_bucket(txn, self.call.name.bucket).attr.ino)

@@ -10,6 +10,7 @@ from dfslib.model import REPLICATION_ALL
 from dfslib.namenode.history.snapshots.locks import require_replication_kept
 from dfslib.namenode.history.snapshots.saving import save_old_values
 from dfslib.namenode.history.snapshots.view import SNAPSHOT_PREFIXES, SnapshotView
+from dfslib.tree.lifecycle_queue import note_files
 from dfslib.tree.quotas import count_usage
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Short, Txn, Watch, Writes
 from dfslib.tree.transactions.history import History
@@ -30,6 +31,7 @@ def change_tree(fn: Callable[[Txn], T], txn: Txn, by_path: bool = False, replica
     if changed := save_old_values(txn):
         require_replication_kept(txn, changed, replication)
     count_usage(txn)
+    note_files(txn)
     return result
 
 

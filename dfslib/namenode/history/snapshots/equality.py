@@ -26,6 +26,7 @@ _STEP: Final = 50
 def without_identity(attr: Attr) -> Attr:
     """Return the attributes without those in which a restored copy differs from its original."""
     none = InodeId(0)
+    attr = replace(attr, lock=None)
     return replace(attr, ino=none, parent=none, project=none, version=0, atime_ns=0, ctime_ns=0, btime_ns=0)
 
 

@@ -30,6 +30,7 @@ from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.object_access import acl_of_write, apply_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
 from dfslib.namenode.operations.by_path.replacing import copy_file, write_file
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.scope import WHOLE, Scope
 from dfslib.security.modes import SEARCH, WRITE, require
 from dfslib.tree import records, teams
@@ -39,8 +40,9 @@ from dfslib.tree.create import make_directories
 from dfslib.tree.descriptions import put_description
 from dfslib.tree.exports import require_entries
 from dfslib.tree.immutable import require_mutable
-from dfslib.tree.keeping import REPLACE
+from dfslib.tree.keeping import REPLACE, get_keeper
 from dfslib.tree.lookup import Location, is_within, nearest
+from dfslib.tree.object_lock import require_future
 from dfslib.tree.operations.contents import Write, not_a_file
 from dfslib.tree.operations.names import RemovalKind, remove_name
 from dfslib.tree.operations.operation import Done, Operation, Query, unrestricted, user_of
@@ -50,6 +52,7 @@ from dfslib.tree.rename import Name, rename
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.tree_locks import delete_lock
 from dfslib.tree.uploads import end_upload
+from dfslib.wire.object_lock import NewLock
 from dfslib.wire.objects import Acl, Description, Original
 
 _NO_CHANGE = AttrChange()
@@ -104,8 +107,8 @@ class Put(Store, frozen=True, kw_only=True):
     """Create or replace a file. With `parents`, missing directories are created first.
 
     `umask` applies to the mode in `change` (`acls.limited_mode`), and so does `is_copied` (`teams.of_upload`).
-    `description` makes it an S3 object, which may have an `acl`, and be imported as `original`. Raises TooLong unless
-    the source is `assembled`, and NotDeferred.
+    `description` makes it an S3 object, which may have an `acl` and a `lock`, and be imported as `original`. Raises
+    TooLong unless the source is `assembled`, and NotDeferred.
     """
 
     action = "put"
@@ -121,6 +124,7 @@ class Put(Store, frozen=True, kw_only=True):
     locks: Locks | None = None
     assembled: Assembled | None = None
     original: Original | None = None
+    lock: NewLock | None = None
 
     def check(self, txn: ReadTxn) -> Writable:
         names = absolute(txn, self.place.target)
@@ -147,6 +151,11 @@ class Put(Store, frozen=True, kw_only=True):
         if self.original is not None and (done := versioned.begin_import(txn, self.place.target, self.original)):
             new.discard(txn)
             return done
+        if self.lock is not None:
+            versioned.require_lockable(txn, self.place.target)
+            if not isinstance(self.content, Joined) and self.original is None:  # a date may pass during an upload
+                require_future(self.lock.retention, now_ns)
+            get_keeper().lock = self.lock
         location = find_target(txn, self.place, now_ns) if self.parents else self.place.entry(txn)
         if self.locks is not None:
             self.locks.require_writable(txn, location)
@@ -215,15 +224,21 @@ class Delete(PathOperation, frozen=True):
 
 
 class DeleteVersion(PathOperation, frozen=True):
-    """Delete a version or marker of the key at `place` for good (`versioned.delete_version`)."""
+    """Delete a version or marker of the key at `place` for good (`versioned.delete_version`).
+
+    `bypasser` is the client, if it has asked to bypass a retention in governance mode.
+    """
 
     action = "delete-version"
 
     version_id: str
     scope: Scope = WHOLE
+    bypasser: Principal | None = None
 
     def run(self, txn: Txn, now_ns: int) -> Done:
-        return versioned.delete_version(txn, self.place.target, self.version_id, self.scope, now_ns)
+        target = self.place.target
+        may_bypass = self.bypasser is not None and versioned.may_lift_locks(txn, target, self.bypasser)
+        return versioned.delete_version(txn, target, self.version_id, self.scope, now_ns, may_bypass=may_bypass)
 
 
 class Overwrite(enum.Enum):

@@ -334,7 +334,7 @@ class _Copier:
         made = records.get_attr(self._txn, target)
         placed = {name: getattr(made, name) for name in ("ino", "parent", "nlink", "allocated", "project")}
         wanted = source if self._entering is None else teams.moved_in(source, *self._entering)
-        made = replace(wanted, ctime_ns=self._now_ns, immutable=False, **placed)
+        made = replace(wanted, ctime_ns=self._now_ns, immutable=False, lock=None, **placed)
         records.put_attr(self._txn, made)
         copy_xattrs(self._txn, source.ino, target)
         if source.type is FileType.FILE:

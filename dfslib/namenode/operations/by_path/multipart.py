@@ -15,12 +15,13 @@ from dfslib.errors import NoSuchUpload, Stale
 from dfslib.model import Attr, InodeId
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.security.modes import WRITE, require
-from dfslib.tree import keys, records
+from dfslib.tree import buckets, keys, records
 from dfslib.tree.lookup import is_in_tree
 from dfslib.tree.operations.operation import user_of
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 from dfslib.tree.uploads import Upload, get_upload, scan_uploads
+from dfslib.wire.lifecycle import upload_expiry
 from dfslib.wire.objects import Multipart, Part
 
 SLOT_BYTES: Final = 8 << 30
@@ -117,9 +118,16 @@ def scan_multipart(txn: ReadTxn) -> Iterator[tuple[InodeId, Target]]:
 
 
 def find_expired(txn: ReadTxn, now_ns: int) -> list[InodeId]:
-    """Return the multipart uploads that are a week old, or whose bucket has been removed."""
+    """Return the multipart uploads that have expired, or whose bucket has been removed."""
     return [
         ino
         for ino, target in scan_multipart(txn)
-        if now_ns - records.get_attr(txn, ino).btime_ns >= KEPT_NS or not is_in_tree(txn, target.bucket)
+        if now_ns >= _end_ns(txn, target, records.get_attr(txn, ino).btime_ns) or not is_in_tree(txn, target.bucket)
     ]
+
+
+def _end_ns(txn: ReadTxn, target: Target, began_ns: int) -> int:
+    """Return when an upload expires: as its bucket's lifecycle rules say, or else after a week."""
+    lifecycle = buckets.get_settings(txn, target.bucket).config.lifecycle
+    expiry = None if lifecycle is None else upload_expiry(lifecycle.for_key(target.key), began_ns)
+    return began_ns + KEPT_NS if expiry is None else expiry.time_s * 10**9

@@ -104,7 +104,7 @@ def _renew(txn: Txn, location: Location, old: Attr, ino: InodeId, now_ns: int) -
     """Give a file's name and attributes to a new, empty inode. Its number is `ino`, unless that is 0."""
     remove_name(txn, location, RemovalKind.FILE, now_ns, REPLACE)
     made = create(txn, location.parent, location.name, NewInode(type=FileType.FILE, mode=0, ino=ino), now_ns)
-    new = replace(old, ino=made.ino, nlink=1, size=0, allocated=0, capability=b"", project=made.project)
+    new = replace(old, ino=made.ino, nlink=1, size=0, allocated=0, capability=b"", project=made.project, lock=None)
     records.put_attr(txn, new)
     copy_xattrs(txn, old.ino, new.ino, without=(OBJECT, PARTS, PUBLIC))
     move_references(txn, old, new)

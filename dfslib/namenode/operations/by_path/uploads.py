@@ -17,7 +17,9 @@ from dfslib.namenode.operations.by_path.contents import read_source
 from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.multipart import find_upload
 from dfslib.namenode.operations.by_path.object_access import acl_of_write
+from dfslib.namenode.operations.by_path.versioned import require_lockable
 from dfslib.tree import buckets, content, projects, records
+from dfslib.tree.object_lock import require_future
 from dfslib.tree.operations.operation import Done, unrestricted
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.uploads import UPLOADS_MAX, Target, Upload, begin_upload, end_upload, set_target, unused_allowance
@@ -44,6 +46,9 @@ class BeginUpload(PathOperation, frozen=True):
         found = Put(self.place, parents=self.parents, replication=self.replication).check(txn)
         if self.settings is not None and self.settings.acl is Acl.PUBLIC_READ:
             buckets.get_settings(txn, get_bucket(txn, self.place.target.bucket).attr.ino).require_public_acls()
+        if self.settings is not None and self.settings.lock is not None:
+            require_lockable(txn, self.place.target)
+            require_future(self.settings.lock.retention, now_ns)
         limit = UPLOADS_MAX if self.settings is None else _MULTIPART_MAX
         attr = begin_upload(txn, self.digest, found.replication, now_ns, found.project, limit)
         is_piece = self.settings is None and self.place.target.bucket is not None

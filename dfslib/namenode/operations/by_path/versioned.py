@@ -13,13 +13,23 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from dfslib.errors import Exists, InvalidArgument, IsDeleteMarker, NoSuchBucket, NoSuchVersion, NotFound, NotPermitted
+from dfslib.errors import (
+    Exists,
+    InvalidArgument,
+    IsDeleteMarker,
+    NoObjectLock,
+    NoSuchBucket,
+    NoSuchVersion,
+    NotFound,
+    NotPermitted,
+)
 from dfslib.model import Attr, FileType, InodeId
 from dfslib.namenode.operations.by_path.literal import absolute, existing_object, get_bucket, place_of
 from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_prefixes
+from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import SEARCH, WRITE, require
-from dfslib.tree import object_index, records, versions
+from dfslib.tree import buckets, object_index, object_lock, records, versions
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.descriptions import describe, put_description
 from dfslib.tree.keeping import copy_content, get_keeper
@@ -32,6 +42,7 @@ from dfslib.tree.operations.places import ByPath
 from dfslib.tree.operations.targets import RequestPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.tree.versions import Ancestor, Version
+from dfslib.wire.object_lock import NOT_ENABLED
 from dfslib.wire.objects import NULL_VERSION, Name, Original
 
 
@@ -156,10 +167,29 @@ def delete_current(txn: Txn, location: Location, target: RequestPath, scope: Sco
     delete_object(txn, location, names, kept, now_ns)
 
 
-def delete_version(txn: Txn, target: RequestPath, version_id: str, scope: Scope, now_ns: int) -> Done:
+def require_lockable(txn: ReadTxn, target: RequestPath) -> None:
+    """Raise NoObjectLock or InvalidArgument unless the versions of a key can have a retention or a legal hold."""
+    if buckets.get_settings(txn, get_bucket(txn, target.bucket).attr.ino).config.object_lock is None:
+        raise NoObjectLock(NOT_ENABLED)
+    if target.path.must_be_dir:
+        raise InvalidArgument("a key that ends in a slash is a directory, which has no versions to lock")
+
+
+def may_lift_locks(txn: ReadTxn, target: RequestPath, who: Principal) -> bool:
+    """Return whether a client may bypass governance mode and remove legal holds in a bucket.
+
+    The key that an application has for its own bucket may not, because locks protect against its misuse.
+    """
+    bucket = get_bucket(txn, target.bucket)
+    return (who.user is None or who.user.uid == bucket.attr.uid) and who.scope.contains(bucket.path[:-1])
+
+
+def delete_version(
+    txn: Txn, target: RequestPath, version_id: str, scope: Scope, now_ns: int, *, may_bypass: bool = False
+) -> Done:
     """Delete a version or marker for good, if it exists. If it was the newest, the next one becomes current.
 
-    Raises Exists if that cannot get its path back.
+    Raises Exists if that cannot get its path back, and as `object_index.destroy`.
     """
     if (found := _find(txn, target, version_id)) is None:
         return Done(None, False, version_id)
@@ -169,6 +199,8 @@ def delete_version(txn: Txn, target: RequestPath, version_id: str, scope: Scope,
         delete_current(txn, live, target, scope, now_ns)
         return Done(None, False, version_id)
     keeper.recorded.add(key)
+    if not version.is_marker:
+        object_lock.release(whole, records.named_attr(whole, version.ino), now_ns, may_bypass=may_bypass)
     heir = None if version.ended_ns else next(object_index.scan_key(whole, key, version.time_ns), None)
     if live is None:
         _require_removable(txn, key, version)
