@@ -22,7 +22,9 @@ groups:
           description: Check that a namenode runs, that the job dfs-namenode exists, and that its token is valid.
 
       - alert: DfsDegraded
-        expr: max by (cluster, code) (dfs_health_finding{severity="degraded", code!~"agents_missing|gateways_down"})
+        expr: >-
+          max by (cluster, code)
+          (dfs_health_finding{severity="degraded", code!~"agents_missing|gateways_down|offsite_failed|offsite_overdue"})
         for: 10m
         labels:
           severity: warning
@@ -38,6 +40,24 @@ groups:
         annotations:
           summary: "A DFS service has died: {{ $labels.kind }} on {{ $labels.name }}"
           description: Start the gateway or volume agent. If it is gone for good, see `dfs forget --help`.
+
+      - alert: DfsOffsiteFailed
+        expr: max by (cluster, name, task) (dfs_offsite_failed) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The off-site {{ $labels.task }} of {{ $labels.name }} has failed"
+          description: Run `dfs offsite ls` to see the cause.
+
+      - alert: DfsOffsiteOverdue
+        expr: max by (cluster, name, task) (dfs_offsite_overdue) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The off-site {{ $labels.task }} of {{ $labels.name }} is overdue"
+          description: Run `dfs offsite ls`, and check that a runner is running.
 
       - alert: DfsSpaceRunningOut
         expr: predict_linear(max by (cluster) (dfs_available_bytes)[6h:5m], 2 * 86400) < 0

@@ -19,6 +19,7 @@ from dfslib.client.buckets import Buckets
 from dfslib.client.content import ContentChanged, RemoteContent
 from dfslib.client.copying import check_not_inside, copy_file, rename
 from dfslib.client.entry import Entry, Scan
+from dfslib.client.offsite import OffsiteJobs
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Progress
 from dfslib.client.remote_paths import RemotePath
@@ -51,7 +52,7 @@ _READ_AGAIN_MAX = 10
 """How often `cat` restarts if the file is replaced while it is being read."""
 
 
-class HttpNameNode(Administration, Buckets, Snapshots, Users, Volumes):
+class HttpNameNode(Administration, OffsiteJobs, Buckets, Snapshots, Users, Volumes):
     """A client for the DFS cluster whose namenode is at `url`.
 
     Paths are strings, bytes or path objects; the leading slash is optional, and strings are encoded with `os.fsencode`.

@@ -83,6 +83,8 @@ have entries.
 | `Xt` subject        | Tracked         | a subject that has been compared; its `Xd` key exists if it has a time |
 | `Xwd`, `Xwv` ino    | Walk            | a directory's entries, or a bucket's versions, have yet to be queued |
 | `Xc`                | int             | the clock of the lifecycle rules, in seconds (lifecycle/job.py) |
+| `Fj` name           | JobRecord       | an off-site backup job with its last runs (offsite.py) |
+| `Fr`                | Rebuild         | present while a rebuild from an off-site backup is unfinished |
 | `Vr` hash name      | Volume          | a volume, maybe removed; `hash` is of its definitions directory (volumes.py) |
 | `Vu` hash name 0 generation | Use     | a mount of that volume, which is not removed; at most one of them claims it |
 | `Sr` slot           | Snapshot        | a snapshot (snapshots/table.py); its slot follows from its generation |
@@ -235,6 +237,8 @@ WALKS: Final = b"Xw"
 DIRECTORY_WALKS: Final = b"Xwd"
 VERSION_WALKS: Final = b"Xwv"
 LIFECYCLE_CLOCK: Final = b"Xc"
+OFFSITE_JOBS: Final = b"Fj"
+REBUILD: Final = b"Fr"
 VOLUMES: Final = b"Vr"
 VOLUME_USES: Final = b"Vu"
 SERVICES: Final = b"sv"
@@ -491,6 +495,10 @@ def walk(directory: InodeId) -> bytes:
 
 def version_walk(bucket: InodeId) -> bytes:
     return VERSION_WALKS + _NUMBER.pack(bucket)
+
+
+def offsite_job(job: str) -> bytes:
+    return OFFSITE_JOBS + job.encode()
 
 
 def volume(definitions: str, name: str) -> bytes:

@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from dfslib.wire import balance, logins, messages, routes, schedules, snapshots, trees, users, volumes
+from dfslib.wire import balance, logins, messages, offsite, routes, schedules, snapshots, trees, users, volumes
 from dfslib.wire.bucket_config import BucketConfig
 from dfslib.wire.buckets import BucketBody, BucketDetailsBody, BucketsBody
 from dfslib.wire.erasure import ErasureBody, ErasurePolicyBody
@@ -664,6 +664,43 @@ ENDPOINTS: Final = (
     Endpoint(
         Who.TOKEN_ADMIN, "DELETE", routes.GROUPS, "Remove a group; its files stay", None, ("name",), statuses=(204,)
     ),
+    Endpoint(Who.ADMIN, "GET", routes.OFFSITE, "List the off-site backup jobs, or one", offsite.OffsiteBody, ("name",)),
+    Endpoint(
+        Who.ADMIN,
+        "PUT",
+        routes.OFFSITE,
+        "Create an off-site backup job, or replace its settings",
+        offsite.OffsiteStatus,
+        body=offsite.OffsiteJob(name="cloud", repository="s3:https://s3.example.org/backups"),
+    ),
+    Endpoint(Who.ADMIN, "DELETE", routes.OFFSITE, "Remove a job; its backups stay", None, ("name",), statuses=(204,)),
+    Endpoint(
+        Who.ADMIN,
+        "POST",
+        routes.OFFSITE_RUN,
+        "Record that a runner starts a run of a job",
+        offsite.OffsiteRun,
+        ("name",),
+        body=offsite.StartRun(id="5f0c91ab", task=offsite.Task.BACKUP, host="backup1", runner="backup1:7"),
+    ),
+    Endpoint(
+        Who.ADMIN,
+        "PUT",
+        routes.OFFSITE_RUN,
+        "Report that a run is alive, or with `ended_ns` its result",
+        offsite.OffsiteRun,
+        ("name",),
+        body=offsite.OffsiteRun(id="5f0c91ab", task=offsite.Task.BACKUP, host="backup1", started_ns=0),
+    ),
+    Endpoint(
+        Who.ADMIN,
+        "PUT",
+        routes.OFFSITE_REBUILD,
+        "Mark a cluster without files as being rebuilt from a backup",
+        offsite.Rebuild,
+        body=offsite.Rebuild(backup="9d41c7e2"),
+    ),
+    Endpoint(Who.ADMIN, "DELETE", routes.OFFSITE_REBUILD, "Remove the mark of a rebuild", statuses=(204,)),
     Endpoint(Who.CLIENT, "GET", routes.IDS, "Get a user's uid or a group's gid", users.IdBody, ("user", "group")),
     Endpoint(Who.CLIENT, "GET", routes.SHARES, "List your share links, or all of them for an admin", SharesBody),
     Endpoint(

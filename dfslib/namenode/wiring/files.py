@@ -9,6 +9,7 @@ from dfslib.namenode.access.change_audit import ChangeAudit
 from dfslib.namenode.access.entries import Entries
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.api.gateway_calls import GatewayCalls
+from dfslib.namenode.api.http import offsite
 from dfslib.namenode.api.http.buckets import BucketRoutes
 from dfslib.namenode.api.http.erasure import ErasureRoutes
 from dfslib.namenode.api.http.files.app import FileRoutes
@@ -188,6 +189,7 @@ class Files:
         marker = Marker(engine, service, self.sessions.quotas_changed)
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes, charges, settings["DFS_LOCK_MAX"])
         history = HistoryChangeRoutes(engine, paths, service, room.reap, charges, context.ports.clock)
+        offsite_routes = offsite.OffsiteRoutes(store.engine, context.ports.clock)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
@@ -202,6 +204,7 @@ class Files:
             *BucketRoutes(engine, service, paths, are_disks_encrypted=settings["DFS_ENCRYPTED_DISKS"]).routes(),
             *ProjectRoutes(engine, service, paths, self.sessions, marker, room, meter).routes(),
             *UserRoutes(engine, service, self.sessions, chance).routes(),
+            *offsite_routes.routes(),
             *session_routes.routes(),
             *locations.routes(),
             *self.traffic.routes(),
@@ -219,6 +222,7 @@ class Files:
         context.jobs.add("version expiry", VersionExpiry(engine, wall_ns).run_once, every_s=2)
         context.jobs.add("lifecycle rules", LifecycleJob(engine, service, context.ports.clock).run_once, every_s=1)
         context.jobs.add("schedules", self.scheduler.run_once, every_s=2)
+        context.jobs.add("off-site runs", offsite_routes.end_silent_runs, every_s=offsite.CHECK_EVERY_S)
         context.jobs.add("sessions", self.sessions.tick, every_s=0.5)
         context.jobs.add("WebDAV locks", locker.run_once, every_s=1)
         context.jobs.add("uploads", uploads.expire, every_s=60)

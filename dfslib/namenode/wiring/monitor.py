@@ -26,9 +26,11 @@ from dfslib.namenode.wiring.durability import Durability
 from dfslib.namenode.wiring.files import Files
 from dfslib.namenode.wiring.peers import Peers
 from dfslib.namenode.wiring.store import Store
+from dfslib.tree import offsite
 from dfslib.tree.lookup import path_of
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire.messages import ClusterBody, MetadataBody
+from dfslib.wire.offsite import OffsiteStatus
 
 _SPEED_SAMPLES: Final = 60
 """The repair rate is averaged over about half a minute."""
@@ -86,13 +88,13 @@ class Monitor:
     def cluster(self, is_scoped: bool = False) -> ClusterBody:
         """Return the cluster's status, including its health.
 
-        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts, services, projects and
-        schedules are then left out, and do not affect the health state.
+        Set `is_scoped` for a token that is limited to a path or a user. Exports, mounts, services, projects,
+        schedules and off-site jobs are then left out, and do not affect the health state.
         """
         facts = self.facts()
         if is_scoped:
             servers = [skew for skew in facts.skews if skew.role != "mount"]
-            facts = facts._replace(mounts=(), skews=servers, projects=(), snapshots=Snapshots())
+            facts = facts._replace(mounts=(), skews=servers, projects=(), snapshots=Snapshots(), offsite=())
             facts = facts._replace(cluster=replace(facts.cluster, exports=[], services=[]))
         return replace(facts.cluster, health=assess(facts))
 
@@ -117,7 +119,13 @@ class Monitor:
             projects=self._projects.projects,
             erasure_bytes=self._blocks.erasure.last.bytes_by_state(),
             snapshots=self._engine.read(self._snapshots),
+            offsite=self._engine.read(self._offsite),
+            is_rebuilding=self._engine.read(offsite.find_rebuild) is not None,
         )
+
+    def _offsite(self, txn: ReadTxn) -> list[OffsiteStatus]:
+        now_ns = self._context.ports.clock.wall_ns()
+        return [offsite.with_due_times(record.status, now_ns) for record in offsite.scan_records(txn)]
 
     def _snapshots(self, txn: ReadTxn) -> Snapshots:
         snapshots, now_ns = table.read_all(txn), self._context.ports.clock.wall_ns()

@@ -155,6 +155,13 @@ admin  GET    /cluster/groups
 admin  POST   /cluster/groups
 admin  PATCH  /cluster/groups
 admin  DELETE /cluster/groups
+admin  GET    /cluster/offsite
+admin  PUT    /cluster/offsite
+admin  DELETE /cluster/offsite
+admin  POST   /cluster/offsite/run
+admin  PUT    /cluster/offsite/run
+admin  PUT    /cluster/offsite/rebuild
+admin  DELETE /cluster/offsite/rebuild
 anyone GET    /login                    /login
 anyone POST   /login
 anyone DELETE /login

@@ -24,6 +24,7 @@ from dfslib.wire.group import GroupBody, NamenodeBody, WarningBody
 from dfslib.wire.members import ExportBody
 from dfslib.wire.messages import ClusterBody, MetadataBody, NodeBody, RepairBody
 from dfslib.wire.mounts import MountBody
+from dfslib.wire.offsite import OffsiteJob, OffsiteStatus, TaskStatus
 from dfslib.wire.projects import ProjectBody
 from dfslib.wire.services import ServiceBody
 from tests.interleaving import chance
@@ -66,6 +67,11 @@ def service(facts, kind):
     return cluster(facts, services=[*facts.cluster.services, ServiceBody(kind, "a" * 32, "host\x1b", "1", 5.0)])
 
 
+def offsite(facts, backup):
+    job = OffsiteStatus(job=OffsiteJob(name="cloud", repository="/backups"), created_ns=0, backup=backup)
+    return facts._replace(offsite=[*facts.offsite, job])
+
+
 def in_domains(facts, domains):
     return cluster(facts, nodes=[replace(one, domain=name) for one, name in zip(NODES, domains, strict=True)])
 
@@ -91,6 +97,9 @@ INDEPENDENT = {
     "namenodes_degraded": ("degraded", lambda f: cluster(f, group=GroupBody([], [WarningBody("2 is away", "x")]))),
     "approval_pending": ("degraded", lambda f: f._replace(waiting=1)),
     "snapshots_overdue": ("degraded", lambda f: snapshots(f, overdue=[("/team", "")])),
+    "offsite_failed": ("degraded", lambda f: offsite(f, TaskStatus(failures=1))),
+    "offsite_overdue": ("degraded", lambda f: offsite(f, TaskStatus(overdue=True))),
+    "rebuild_unfinished": ("degraded", lambda f: f._replace(is_rebuilding=True)),
     "history_evicted": ("degraded", lambda f: snapshots(f, losses=[Loss("/a\nb", 2, GIB, 1)])),
     "mount_blocking": ("degraded", lambda f: mount(f, blocking_s=9.0)),
     "mount_changes_failed": ("degraded", lambda f: mount(f, lost=1)),

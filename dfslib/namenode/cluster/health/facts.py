@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from dfslib.wire.messages import ClusterBody
 from dfslib.wire.mounts import MountBody
+from dfslib.wire.offsite import OffsiteStatus
 from dfslib.wire.projects import ProjectBody
 
 
@@ -96,3 +97,6 @@ class Facts(NamedTuple):
     snapshots: Snapshots = Snapshots()
     erasure_bytes: Mapping[str, int] = MappingProxyType({})
     """The bytes that are `encoded`, `waiting` for that or `decoding`, and the disk space `saved`."""
+    offsite: Sequence[OffsiteStatus] = ()
+    is_rebuilding: bool = False
+    """A rebuild from an off-site backup has begun and not finished."""

@@ -45,6 +45,26 @@ def _snapshot_metrics(facts: Facts) -> list[GaugeMetricFamily]:
     return [counts, ages, held, freeing, *evicted, unkept]
 
 
+def _offsite_metrics(facts: Facts) -> list[GaugeMetricFamily]:
+    succeeded, failed, overdue, running = families = [
+        GaugeMetricFamily(f"dfs_offsite_{name}", text, labels=["name", "task"])
+        for name, text in (
+            ("success_timestamp_seconds", "Start of the last successful run of an off-site task, or 0"),
+            ("failed", "1 if the last run of an off-site task has failed"),
+            ("overdue", "1 if an off-site task is overdue"),
+            ("running", "1 while an off-site task runs"),
+        )
+    ]
+    for status in facts.offsite:
+        for task, state in status.tasks.items():
+            labels = [status.job.name, task.value]
+            succeeded.add_metric(labels, state.success.started_ns / 1e9 if state.success else 0)
+            failed.add_metric(labels, state.failures > 0)
+            overdue.add_metric(labels, state.overdue)
+            running.add_metric(labels, status.running is not None and status.running.task is task)
+    return families
+
+
 def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
     """Return the Prometheus gauges for the cluster's health state, findings and block counts.
 
@@ -59,7 +79,7 @@ def health_metrics(facts: Facts) -> list[GaugeMetricFamily]:
         ("misplaced", "Blocks with replicas in too few failure domains", facts.blocks.misplaced),
         ("missing_shards", "Unreachable shards that can be computed", sum(facts.blocks.missing_shards.values())),
     )
-    found += _snapshot_metrics(facts)
+    found += _snapshot_metrics(facts) + _offsite_metrics(facts)
     text = "1 if a gateway or volume agent runs, 0 if it is missing"
     found.append(GaugeMetricFamily("dfs_service_up", text, labels=["kind", "id", "name"]))
     for service in facts.cluster.services:

@@ -52,6 +52,7 @@ def assess(facts: Facts) -> ClusterHealthBody:
             _clocks,
             _schedules,
             _history,
+            _offsite,
         )
         if is_serving
         else (_outage, _admission)
@@ -493,6 +494,35 @@ def _schedules(facts: Facts) -> _Findings:
             f"{_count(len(overdue), 'snapshot schedule is', 'snapshot schedules are')} overdue: {_names(overdue)}.",
             "Recent changes are in no scheduled snapshot. The existing snapshots are kept.",
             "See `dfs snapshot schedule`. If a directory was removed, set its schedule again or remove it.",
+        )
+
+
+def _offsite(facts: Facts) -> _Findings:
+    tasks = [(f"{task} of {one.job.name}", state) for one in facts.offsite for task, state in one.tasks.items()]
+    if failed := [name for name, state in tasks if state.failures]:
+        yield FindingBody(
+            "offsite_failed",
+            DEGRADED,
+            f"{_count(len(failed), 'off-site task has', 'off-site tasks have')} failed: {_names(failed)}.",
+            "After a failed backup, recent changes are only in this cluster. After a failed check, the repository "
+            "may be damaged.",
+            "`dfs offsite ls` shows the cause. Remove it, and repeat `dfs offsite run` or `dfs offsite check`.",
+        )
+    if overdue := [name for name, state in tasks if state.overdue]:
+        yield FindingBody(
+            "offsite_overdue",
+            DEGRADED,
+            f"{_count(len(overdue), 'off-site task is', 'off-site tasks are')} overdue: {_names(overdue)}.",
+            "The newest off-site backup, or its last check, is older than the schedule allows.",
+            "See `dfs offsite ls`. If nothing runs or has failed, start a runner: `dfs offsite run --scheduled`.",
+        )
+    if facts.is_rebuilding:
+        yield FindingBody(
+            "rebuild_unfinished",
+            DEGRADED,
+            "A rebuild from an off-site backup has not finished.",
+            "Files and settings may be missing or incomplete, and no off-site backup runs.",
+            "Wait for `dfs offsite restore`, or repeat it if it was interrupted.",
         )
 
 
