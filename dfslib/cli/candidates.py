@@ -18,7 +18,7 @@ from dfslib.cli.arguments import local_name, local_path
 from dfslib.cli.command_line import add_common, build_parser, skip_leading_options
 from dfslib.cli.commands import ALIASES, COMMANDS
 from dfslib.cli.invocation import Invocation
-from dfslib.cli.parsers import Parser, subparser
+from dfslib.cli.parsers import Parser, subparser, subparsers
 from dfslib.cli.paths import (
     SCHEME,
     any_cluster_destination,
@@ -92,7 +92,12 @@ def _found(before: list[str], word: str) -> list[str]:
     if named[0] not in [listed.name for listed in (*COMMANDS, *ALIASES)]:
         return []
     parser = subparser(build_parser(named[0]), named[0])
-    return _candidates(parser, [*before[: len(before) - len(named)], *named[1:]], word)
+    rest = [*before[: len(before) - len(named)], *named[1:]]
+    if below := subparsers(parser):
+        if not (named := skip_leading_options(rest)) or named[0] not in below:
+            return sorted(name for name in below if name.startswith(word)) or _candidates(parser, rest, word)
+        parser, rest = below[named[0]], [*rest[: len(rest) - len(named)], *named[1:]]
+    return _candidates(parser, rest, word)
 
 
 def _invocation(before: Sequence[str]) -> Invocation:

@@ -16,6 +16,7 @@ class Command(NamedTuple):
     `configure` adds its arguments. `run` executes it and reports failures to the invocation. `examples` ends its help
     text. `rewrite` converts traditional syntax (`head -5`) to a form that argparse reads, and raises ValueError for bad
     usage. If `needs_cluster` is false, the command also runs when the namenode settings are invalid.
+    A command with `subcommands` has no arguments and no work of its own; see `with_subcommands`.
     """
 
     examples: str
@@ -23,6 +24,20 @@ class Command(NamedTuple):
     run: Callable[[argparse.Namespace, Invocation], None]
     rewrite: Callable[[list[str]], list[str]] = list
     needs_cluster: bool = True
+    subcommands: tuple[Subcommand, ...] = ()
+
+
+class Subcommand(NamedTuple):
+    """The second word of a command such as `dfs offsite add`, with its own arguments and help."""
+
+    name: str
+    summary: str
+    command: Command
+
+
+def with_subcommands(examples: str, *subcommands: Subcommand) -> Command:
+    """Return a command that only chooses among subcommands."""
+    return Command(examples, lambda _: None, lambda *_: None, subcommands=subcommands)
 
 
 def add_json(parser: argparse.ArgumentParser) -> None:

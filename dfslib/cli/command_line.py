@@ -7,6 +7,7 @@ import os
 from typing import Final
 
 from dfslib.cli.arguments import nonempty, seconds
+from dfslib.cli.command import Command
 from dfslib.cli.commands import ALIASES, COMMANDS
 from dfslib.cli.mount_arguments import add_options, looks_like_mountpoint
 from dfslib.cli.parsers import CommandParser, Parser, did_you_mean
@@ -34,19 +35,28 @@ def build_parser(word: str) -> Parser:
         if not named:
             commands.add_parser(listed.name, help=listed.summary, add_help=False)
             continue
-        command = listed.load()
-        sub = commands.add_parser(
-            listed.name,
-            help=listed.summary,
-            description=listed.summary[0].upper() + listed.summary[1:] + ".",
-            epilog="examples:\n" + command.examples.rstrip(),
-            formatter_class=argparse.RawDescriptionHelpFormatter,
-            conflict_handler="resolve",  # ls, df and du redefine -h; drain redefines --wait
-        )
-        add_common(sub, argparse.SUPPRESS)
-        command.configure(sub)
-        sub.set_defaults(run=command.run, needs_cluster=command.needs_cluster)
+        _add_command(commands, listed.name, listed.summary, listed.load())
     return parser
+
+
+def _add_command(
+    commands: argparse._SubParsersAction[CommandParser], name: str, summary: str, command: Command
+) -> None:
+    parser = commands.add_parser(
+        name,
+        help=summary,
+        description=summary[0].upper() + summary[1:] + ".",
+        epilog="examples:\n" + command.examples.rstrip(),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        conflict_handler="resolve",  # ls, df and du redefine -h; drain redefines --wait
+    )
+    add_common(parser, argparse.SUPPRESS)
+    command.configure(parser)
+    parser.set_defaults(run=command.run, needs_cluster=command.needs_cluster)
+    if command.subcommands:
+        below = parser.add_subparsers(metavar="COMMAND", title="commands", required=True, parser_class=CommandParser)
+        for subcommand in command.subcommands:
+            _add_command(below, *subcommand)
 
 
 def add_common(parser: argparse.ArgumentParser, default: str | None) -> None:
@@ -119,12 +129,16 @@ def command_first(arguments: list[str]) -> list[str]:
     options, word, rest = arguments[: len(arguments) - len(words)], words[0], words[1:]
     names = [listed.name for listed in (*COMMANDS, *ALIASES)]
     if word == "help":
-        return command_first([*rest[:1], "--help"])
+        return command_first([*rest[:2], "--help"] if _has_subcommands(rest) else [*rest[:1], "--help"])
     if word in names:
         return [word, *options, *rest]
     if not looks_like_mountpoint(word):
         Parser(prog="dfs").error(f"unknown command {word!r}{did_you_mean(word, [*names, '--version'], _SYNONYMS)}")
     return ["mount", *options, *words]
+
+
+def _has_subcommands(words: list[str]) -> bool:
+    return any([listed.name] == words[:1] and listed.load().subcommands for listed in COMMANDS)
 
 
 def skip_leading_options(arguments: list[str]) -> list[str]:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from dfslib.cli.command_line import build_parser
 from dfslib.cli.commands import COMMANDS
-from dfslib.cli.parsers import subparser
+from dfslib.cli.parsers import subparser, subparsers
 from dfslib.config import SETTINGS
 from dfslib.version import VERSION
 
@@ -31,13 +31,7 @@ def _lines() -> Iterator[str]:
             yield from _argument(main, action)
     yield ".SH COMMANDS"
     for listed in COMMANDS:
-        parser = subparser(build_parser(listed.name), listed.name)
-        yield from (f".SS {listed.name}", ".nf", _text(_usage(parser)), ".fi", ".PP", _text(parser.description or ""))
-        for action in parser._actions:
-            if action.dest not in common and action.help is not argparse.SUPPRESS:
-                yield from _argument(parser, action)
-        examples, _, notes = (parser.epilog or "").removeprefix("examples:\n").partition("\n\n")
-        yield from (".PP", ".EX", _text(examples), ".EE", ".PP", _text(notes))
+        yield from _command(listed.name, subparser(build_parser(listed.name), listed.name), common)
     yield ".SH ENVIRONMENT"
     for setting in SETTINGS:
         if "dfs.py" in setting.readers:
@@ -49,6 +43,17 @@ def _lines() -> Iterator[str]:
         ("141", "the output pipe was closed"), ("143", "terminated"),
     ):  # fmt: skip
         yield from (".TP", f".B {status}", meaning)
+
+
+def _command(name: str, parser: argparse.ArgumentParser, common: set[str]) -> Iterator[str]:
+    yield from (f".SS {name}", ".nf", _text(_usage(parser)), ".fi", ".PP", _text(parser.description or ""))
+    for action in parser._actions:
+        if action.dest not in common and argparse.SUPPRESS not in (action.help, action.dest):
+            yield from _argument(parser, action)
+    examples, _, notes = (parser.epilog or "").removeprefix("examples:\n").partition("\n\n")
+    yield from (".PP", ".EX", _text(examples), ".EE", ".PP", _text(notes))
+    for word, below in subparsers(parser).items():
+        yield from _command(f"{name} {word}", below, common)
 
 
 def _usage(parser: argparse.ArgumentParser) -> str:

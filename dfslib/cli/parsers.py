@@ -27,11 +27,14 @@ def did_you_mean(word: str, names: Iterable[str], other_words: Mapping[str, str]
     return f"; did you mean {name}?" if name and name.lstrip("-") not in _DESTRUCTIVE else ""
 
 
+def subparsers(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
+    """Return the parsers of a parser's commands by name, if it has any."""
+    return next((action.choices for action in parser._actions if isinstance(action, argparse._SubParsersAction)), {})
+
+
 def subparser(parser: argparse.ArgumentParser, name: str) -> argparse.ArgumentParser:
     """Return the subparser of the command `name`."""
-    commands = next(action for action in parser._actions if isinstance(action, argparse._SubParsersAction))
-    found: argparse.ArgumentParser = commands.choices[name]
-    return found
+    return subparsers(parser)[name]
 
 
 class _StoreOnce(argparse.Action):
@@ -65,7 +68,8 @@ class CommandParser(Parser):
     def parse_known_args(self, args: Sequence[str] | None = None, namespace: Any = None) -> tuple[Any, list[str]]:  # type: ignore[override]
         if self._mixing:  # called back by parse_known_intermixed_args
             return super().parse_known_args(args, namespace)
-        if args is not None and "--" in args:  # intermixed parsing would drop "--" and read later words as options
+        # Intermixed parsing has no subcommands. It would also drop "--", and read later words as options.
+        if subparsers(self) or (args is not None and "--" in args):
             found, left = super().parse_known_args(args, namespace)
         else:
             self._mixing = True
