@@ -59,8 +59,8 @@ async def get_object_acl(cluster: Cluster, request: Request) -> web.Response:
 
 def _described(public: list[str]) -> web.Response:
     """Return the ACL that gives everyone the permissions `public`."""
-    grants = [_grant("CanonicalUser", OWNER, "FULL_CONTROL")]
-    grants += [_grant("Group", fields(URI=_ALL_USERS), permission) for permission in public]
+    grants = [_grant("Group", fields(URI=_ALL_USERS), permission) for permission in public]
+    grants.append(_grant("CanonicalUser", OWNER, "FULL_CONTROL"))
     return document("AccessControlPolicy", fields(Owner=OWNER), element("AccessControlList", *grants))
 
 

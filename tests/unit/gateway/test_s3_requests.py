@@ -33,7 +33,6 @@ from dfslib.gateway.s3.request import Request
 from dfslib.gateway.s3.signatures import ChunkSigner
 from dfslib.security.s3_keys import signature_v2, signing_key
 from dfslib.wire import objects as wire
-from dfslib.wire.answers import Value
 
 ORIGIN = "http://127.0.0.1:9000"
 KEY = Credentials("DFS0123ABCD", "s" * 40)
@@ -60,7 +59,7 @@ def verdict(method: str, target: str, headers: dict[str, str], later_s: int = 0)
     async def call(_: object, asked: Any, __: object) -> object:
         if isinstance(asked, wire.VerifyV2):
             return wire.Verdict(asked.signature in [signature_v2(KEY.secret_key, text) for text in asked.texts])
-        return Value(signing_key(KEY.secret_key, asked.day, asked.region))
+        return wire.SigningKey(signing_key(KEY.secret_key, asked.day, asked.region), b"tag")
 
     http = HTTP.clone(method=method, rel_url=type(HTTP.rel_url)(target, encoded=True), headers=headers)
     request = Request(http, [], 1.0)

@@ -45,7 +45,9 @@ def test_invalid_names(name: str) -> None:
 
 def test_an_access_key_names_one_token() -> None:
     assert token_id_of(access_key_of("3f2a77c1")) == "3f2a77c1"
-    assert [token_id_of(text) for text in ("DFS3f2a77c1", "DFS3F2A77C", "DFS3F2A77C1\n", "")] == [None] * 4
+    assert [token_id_of(text) for text in ("DFS3F2A77C1\n", "", "a/b", "é" * 5)] == [None] * 4
+    imported = {token_id_of(text) for text in ("DFS3f2a77c1", "DFS3F2A77C", "3f2a77c1")}
+    assert len(imported - {None, "3f2a77c1"}) == 3
 
 
 def test_the_scan_merges_links_and_directories(txn: Txn) -> None:

@@ -34,6 +34,7 @@ _OF_PUBLIC_BUCKET: Final = frozenset({
     Action.LIST_BUCKET_VERSIONS, Action.GET_BUCKET_LOCATION, Action.GET_BUCKET_VERSIONING, Action.GET_BUCKET_CORS,
 })  # fmt: skip
 _OF_WRITABLE_BUCKET: Final = frozenset({Action.PUT_OBJECT, Action.DELETE_OBJECT, Action.ABORT_MULTIPART_UPLOAD})
+_WITH_WRITE: Final = frozenset({Action.PUT_OBJECT_ACL, Action.PUT_OBJECT_TAGGING})
 _OF_POLICY: Final = frozenset({Action.GET_BUCKET_POLICY, Action.PUT_BUCKET_POLICY, Action.DELETE_BUCKET_POLICY})
 _OF_FIRST_CALL: Final = frozenset(key for key in HEADER_FACTS if key.startswith("s3:")) - {"s3:x-amz-copy-source"}
 """Headers that only the request which begins a multipart upload has."""
@@ -69,7 +70,7 @@ def granted(txn: ReadTxn, s3: S3Call, signer: Principal, now_ns: int) -> Princip
         is_of_history = actions[0] is Action.LIST_BUCKET_VERSIONS or s3.call.name.version_id
         if request.action in _OF_PUBLIC_BUCKET and not (is_of_history and settings.config.versioning):
             return Principal(signer.token, Rights.READ, user=ANYONE)
-        if settings.writer is not None and _OF_WRITABLE_BUCKET.issuperset(actions):
+        if settings.writer is not None and actions[0] in _OF_WRITABLE_BUCKET and _WITH_WRITE.issuperset(actions[1:]):
             return _acting_as(txn, settings.writer, bucket, signer)
     elif actions == [Action.GET_OBJECT] and request.file and is_public_object(txn, s3.call.name, request.file):
         return Principal(signer.token, Rights.READ)
