@@ -22,7 +22,7 @@ from dfslib.client.async_namenode import AsyncNameNode
 from dfslib.client.namenode import HttpNameNode
 from tests.cluster.harness.browser import Page, needs_browser
 from tests.cluster.harness.real_cluster import DEADLINE_S, ROOT, free_ports, wait_until
-from tests.cluster.harness.s3_gateway import Bucket, running_gateway
+from tests.cluster.harness.s3_gateway import Bucket, S3Gateway, running_gateway
 from tests.pipe import Pipe
 from tests.suites import require
 
@@ -143,7 +143,7 @@ def test_the_documented_set_up(start, program, configuration):
 def test_the_documented_set_up_for_s3(start, cluster, monkeypatch):
     with running_gateway(cluster) as gateway, HttpNameNode(cluster.url) as dfs, monkeypatch.context() as patch:
         url = start("nginx", NGINX_S3.replace("http://127.0.0.1:8190", gateway.url.rstrip("/")))
-        patch.setattr(gateway, "url", url.rstrip("/"))
+        patch.setattr(S3Gateway, "url", url.rstrip("/"))
         bucket = Bucket.create(gateway, dfs.create_s3_key(), signature_version="s3v4")
         metadata = {"file_name": "a.txt", "dotted.name": "x" * 7000}
         for key in ("a b+c", "100%/%2F", "what?#;&", "/".join(["ü" * 120] * 4)):
