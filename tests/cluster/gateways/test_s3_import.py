@@ -227,7 +227,8 @@ def test_a_killed_import_resumes_without_duplicates(world):
                 process.kill()
     assert "lifecycle" not in world.dfs.bucket(move.name).settings
     done = finish(move.command())
-    assert (done.returncode, done.stderr) == (0, "")
+    assert done.returncode == 0, done.stderr
+    assert all(line.startswith("import: ") for line in done.stderr.splitlines())
     assert done.stdout.endswith("no problems\n")
     move.assert_same()
     assert not move.new.list_multipart_uploads().get("Uploads")
@@ -459,6 +460,17 @@ def test_objects_that_minio_hides_behind_a_file_are_not_deleted(world, versioned
     assert move.old.listed() == ["a"]
     assert "both a file and a directory" in move.problems(delete=True)[-1]
     assert move.new.listed() == ["a/1"]
+
+
+def test_only_the_import_needs_boto3(cluster):
+    without = (
+        "import sys; sys.modules['boto3'] = sys.modules['botocore'] = None; from dfslib.cli.starting import main; "
+    )
+    words = [sys.executable, "-c", f"{without}sys.exit(main())", "--url", cluster.url, "s3"]
+    assert finish([*words, "bucket", "ls"]).returncode == 0
+    done = finish([*words, "import", cluster.url])
+    assert done.returncode == 1
+    assert done.stderr == "dfs: s3 import needs packages that are not installed: pip install 'dfs[import]'\n"
 
 
 def test_only_an_admin_key_sets_the_id_and_time_of_a_version(world):
