@@ -65,6 +65,8 @@ class WebDavApp:
             response = await self._answer(http) if (preflight := self._guard(http)) is None else preflight
         except Exception as error:  # noqa: BLE001 - `_failure` logs it
             response = _failure(http, error)
+            if response.status == 401:
+                offer_cookie(http, response, self._cluster.uploads.new_nonce)
         close_if_body_is_unread(http, response)
         return response
 
@@ -105,7 +107,4 @@ def _failure(http: web.Request, error: Exception) -> web.Response:
         log.info(line)
     headers = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Type-Options": "nosniff"}
     body = f"{message}\n".encode("utf-8", "replace")
-    response = web.Response(status=status, headers=headers | _ERROR_HEADERS.get(status, {}), body=body)
-    if status == 401:
-        offer_cookie(http, response)
-    return response
+    return web.Response(status=status, headers=headers | _ERROR_HEADERS.get(status, {}), body=body)

@@ -5,7 +5,7 @@ A fingerprint grants nothing but password attempts, and only after the right pas
 
 from __future__ import annotations
 
-import secrets
+from collections.abc import Callable
 from hashlib import blake2b
 from typing import Final
 
@@ -25,7 +25,7 @@ def fingerprint_of(http: web.Request) -> str:
     return blake2b(repr(parts).encode(), digest_size=16).hexdigest()
 
 
-def offer_cookie(http: web.Request, challenge: web.Response) -> None:
+def offer_cookie(http: web.Request, challenge: web.Response, new_nonce: Callable[[], bytes]) -> None:
     """Add a random cookie to a 401 response, unless the client has one."""
     if not http.cookies.get(_COOKIE):
-        challenge.set_cookie(_COOKIE, secrets.token_hex(16), max_age=_COOKIE_AGE_S, httponly=True, samesite="Strict")
+        challenge.set_cookie(_COOKIE, new_nonce().hex(), max_age=_COOKIE_AGE_S, httponly=True, samesite="Strict")

@@ -52,6 +52,8 @@ def environment(url: str) -> dict[str, str]:
 def test_shell_and_python_examples(cluster: Cluster, checkout: Path, document: Path) -> None:
     forget_certificates(checkout)
     kinds = {kind for kind, _ in _FENCE.findall(document.read_text())}
+    if document.name == "README.md":
+        kinds.discard("yaml")  # tests/swarm/agent/test_rollback.py deploys it
     assert kinds <= {"sh", "python", "console", ""}, "a kind of example that nothing runs"
     for language in ("sh", "python"):
         for text in blocks(document, language):
