@@ -317,7 +317,7 @@ class World:
         while not search.is_done:
             files = self.engine.read(search.step)
             search.put_back((await self.engine.transact(partial(purging.purge, files=files)))[1])
-            purged.update(file.ino for file in files)
+            purged.update(file.ino for file in files if file.entry)
         assert doomed <= purged
         assert self.copy_of() == live
         for _, whole in self.copies.values():
