@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -135,3 +136,18 @@ def test_compare_and_swap_loses_no_update(pair: list[Bucket]) -> None:
         list(pool.map(count, pair * 2))
     assert pair[1].get("counter/value") == b"60"
     pair[0].delete_object(Key="counter/value")
+
+
+def test_shell_commands_make_versions(pair: list[Bucket], mount: Mount) -> None:
+    s3 = Bucket.create(pair[0].gateway, pair[0].key)
+    s3.put_bucket_versioning(VersioningConfiguration={"Status": "Enabled"})
+    first = s3.put("d/k", b"s3\n")["VersionId"]
+    script = "echo more >> d/k; echo new > d/k; sed -i s/new/edited/ d/k; mv d e; ! ln e/k link; rm -r e"
+    subprocess.run(["sh", "-ec", script], cwd=mount.path / s3.path[1:], check=True, capture_output=True)
+
+    def contents(key: str) -> list[bytes]:
+        return [s3.get(key, VersionId=one["VersionId"]) for one in s3.list_object_versions(Prefix=key)["Versions"]]
+
+    assert (s3.listed(), s3.get("d/k", VersionId=first)) == ([], b"s3\n")
+    assert contents("d/k") == [b"edited\n", b"new\n", b"s3\nmore\n", b"s3\n"]
+    assert contents("e/k") == [b"edited\n"]

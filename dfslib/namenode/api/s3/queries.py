@@ -14,11 +14,11 @@ from dfslib.namenode.lifecycle.expiring import expiry_of
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import ANYONE, is_public_object, is_publishable
-from dfslib.namenode.operations.by_path.versioned import version_id_of, versioned_key
+from dfslib.namenode.operations.by_path.versioned import find_with_id, versioned_key
 from dfslib.namenode.operations.queries import locate_blocks
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import LIST, READ, SEARCH, may, require
-from dfslib.tree import buckets, keys, object_index, records
+from dfslib.tree import buckets, object_index, records
 from dfslib.tree.content import read_some
 from dfslib.tree.descriptions import EMPTY_ETAG, describe, find_parts
 from dfslib.tree.operations.operation import Query, unrestricted, user_of
@@ -90,7 +90,7 @@ class Find(Query[wire.Found], frozen=True):
     def read(self, txn: ReadTxn) -> wire.Found:
         call = self.call
         try:
-            attr = self.place.attr(txn)
+            attr, version_id = find_with_id(txn, self.place)
         except NotFound as error:
             if not call.with_marker or (marker := self._find_marker(txn, error)) is None:
                 raise
@@ -100,7 +100,6 @@ class Find(Query[wire.Found], frozen=True):
             raise AccessDenied
         description = describe(txn, attr)
         parts = find_parts(txn, attr, description) if call.with_parts else None
-        version_id = "" if txn.get(keys.VERSIONED) is None else version_id_of(txn, self.place.target, attr)
         expiry = expiry_of(call.name, attr, txn)
         end = 0 if attr.is_dir else min(call.end, attr.size)
         if call.with_acl:

@@ -20,7 +20,7 @@ from dfslib.errors import (
     NotFound,
     ReadOnly,
 )
-from dfslib.model import NAME_MAX, ROOT, SNAPSHOTS, Attr, FileType
+from dfslib.model import NAME_MAX, ROOT, SNAPSHOTS, Attr, FileType, InodeId
 from dfslib.tree.buckets import BUCKETS, Bucket, find_bucket
 from dfslib.tree.descriptions import is_object
 from dfslib.tree.lookup import Location, TreePath, resolve
@@ -55,9 +55,13 @@ def get_bucket(txn: ReadTxn, name: str | None) -> Bucket:
     return bucket
 
 
-def any_entry(txn: ReadTxn, target: RequestPath) -> Location:
-    """Resolve a path, whatever its type and its trailing slash. Raises NoSuchBucket, and the errors of `resolve`."""
-    top = ROOT if target.bucket is None else get_bucket(txn, target.bucket).attr.ino
+def any_entry(txn: ReadTxn, target: RequestPath, top: InodeId | None = None) -> Location:
+    """Resolve a path, whatever its type and its trailing slash. Raises NoSuchBucket, and the errors of `resolve`.
+
+    `top` is the directory of its bucket, if the caller has looked that up.
+    """
+    if top is None:
+        top = ROOT if target.bucket is None else get_bucket(txn, target.bucket).attr.ino
     for name in target.path.names:
         if name in (b"", b".", b"..") or b"\0" in name:
             raise InvalidArgument("a key is a path, so it cannot contain NUL or a segment that is empty, '.' or '..'")
@@ -66,9 +70,9 @@ def any_entry(txn: ReadTxn, target: RequestPath) -> Location:
     return resolve(txn, TreePath(target.path.names, is_literal=True), top=top)
 
 
-def existing_object(txn: ReadTxn, target: RequestPath) -> Location:
+def existing_object(txn: ReadTxn, target: RequestPath, top: InodeId | None = None) -> Location:
     """Resolve the key of an object. Only a directory's key ends in a slash. Raises NotFound."""
-    found = _find(txn, target)
+    found = _find(txn, target, top)
     attr = None if found is None or not target.path.names else found.attr
     if found is None or attr is None or attr.is_dir != target.path.must_be_dir or not is_object(txn, attr):
         raise NotFound("the key does not exist")
@@ -121,10 +125,10 @@ def file_resource_or_new(txn: ReadTxn, target: RequestPath) -> Location:
     return _of_type(found, FileType.FILE)
 
 
-def _find(txn: ReadTxn, target: RequestPath) -> Location | None:
+def _find(txn: ReadTxn, target: RequestPath, top: InodeId | None = None) -> Location | None:
     """Resolve a path, or return None if its parent is not a directory."""
     try:
-        return any_entry(txn, target)
+        return any_entry(txn, target, top)
     except NoSuchBucket:
         raise
     except (NotFound, NotADirectory):

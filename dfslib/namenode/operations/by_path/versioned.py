@@ -29,7 +29,7 @@ from dfslib.namenode.operations.by_path.prefixes import delete_object, mark_pref
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import SEARCH, WRITE, require
-from dfslib.tree import buckets, object_index, object_lock, records, versions
+from dfslib.tree import buckets, keys, object_index, object_lock, records, versions
 from dfslib.tree.create import NewInode, create
 from dfslib.tree.descriptions import describe, put_description
 from dfslib.tree.keeping import copy_content, get_keeper
@@ -76,6 +76,19 @@ def version_id_of(txn: ReadTxn, target: RequestPath, attr: Attr) -> str:
     entry = object_index.at(txn, key, versions.get(txn, attr.ino).entry_ns)
     assert entry is not None
     return entry.id
+
+
+def find_with_id(txn: ReadTxn, place: ByPath) -> tuple[Attr, str]:
+    """Return the attributes at a place with their `version_id_of`. The usual case looks up its bucket only once."""
+    target = place.target
+    if place.look is not existing_object or target.bucket is None:
+        return (attr := place.attr(txn)), version_id_of(txn, target, attr)
+    bucket = get_bucket(txn, target.bucket).attr.ino
+    found = existing_object(txn, target, bucket).attr
+    assert found is not None
+    if txn.get(keys.versioned(bucket)) is None or found.is_dir:
+        return found, ""
+    return found, object_index.current(txn, ObjectKey(bucket, b"/".join(target.path.names)), found).id
 
 
 @contextmanager
