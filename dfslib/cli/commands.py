@@ -120,7 +120,7 @@ COMMANDS: Final = (
     Listed("group", "add, list, change and remove groups with their team folders", "user_groups"),
     Listed("passwd", "change your password, or set it with a link"),
     Listed("token", "create, list and revoke access tokens", "tokens"),
-    Listed("s3", "run an S3 gateway, until Ctrl-C, or manage its keys and buckets"),
+    Listed("s3", "run an S3 gateway, manage its keys and buckets, or import buckets"),
     Listed("webdav", "run a WebDAV gateway, until Ctrl-C"),
     Listed("ca", "create a private CA and issue server certificates", extra="ca"),
     Listed("upgrade", "show the version of the namenode, each datanode and each mount"),

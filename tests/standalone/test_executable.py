@@ -11,11 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from dfs import HttpNameNode
 from dfslib.version import VERSION
 from dfslib.wire import routes
 from tests.cluster.harness.complaints import complaints
 from tests.cluster.harness.plain_http import call
 from tests.cluster.harness.real_cluster import ROOT, MakeCluster, free_ports, wait_until
+from tests.cluster.harness.s3_gateway import Bucket, running_gateway
 from tests.cluster.metadata.test_old_folders import folder, keep, put_back, require, start_all, stop_all, write
 from tests.deadline import DEADLINE_S
 from tests.standalone.debian_tree import make_tree, run_inside
@@ -121,6 +123,19 @@ def test_it_exports_a_folder_and_serves_the_page(executable: Path, make_cluster:
             )
         finally:
             exporter.terminate()
+
+
+def test_it_imports_a_bucket(executable: Path, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    with running_gateway(cluster) as gateway, HttpNameNode(cluster.url) as dfs:
+        bucket = Bucket.create(gateway, key := dfs.create_s3_key())
+        bucket.put("file", b"data")
+        done = run(
+            executable, "--url", cluster.url, "s3", "import", gateway.url, bucket.name, "--as", "copy",
+            AWS_ACCESS_KEY_ID=str(key.access_key), AWS_SECRET_ACCESS_KEY=key.secret_key, NO_PROXY="127.0.0.1",
+        )  # fmt: skip
+        assert done.returncode == 0, done
+        assert dfs.cat("/buckets/copy/file") == b"data"
 
 
 def test_every_command_is_in_it(executable: Path) -> None:

@@ -148,7 +148,7 @@ class Transfer:
             count = read_object(self._source, "head_object", self._version, PartNumber=1).get("PartsCount")
         except Refused:  # if the reason is not the part number, the download fails too, and says why
             return 0
-        return count if count == int(found[1]) else 0
+        return int(found[1]) if count == int(found[1]) else 0
 
     def _whole(self, original: dict[str, str], expected: str) -> str:
         answer = read_object(self._source, "get_object", self._version, Headers={"x-amz-checksum-mode": "ENABLED"})

@@ -140,7 +140,7 @@ def pairs(source: Bucket, target: Bucket) -> Iterator[Pair]:
         if key <= greatest:
             yield Pair(key, source.history(key), target.history(key))
             continue
-        greatest, own = key, []
+        greatest, own = key, list[Version]()
         while ahead is not None and ahead[0].key <= key:
             if ahead[0].key == key:
                 own = ahead

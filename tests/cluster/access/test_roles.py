@@ -98,10 +98,10 @@ write  POST   /volumes/{volume}:clone   /volumes/own?op=clone&definitions=OWN&to
 write  POST   /volumes/{volume}:snapshot /volumes/VOLUME?op=snapshot&name=new
 write  POST   /volumes/{volume}:rollback /volumes/VOLUME?op=rollback&snapshot=all
 write  POST   /volumes/{volume}:takeover /volumes/VOLUME?op=takeover
-read   GET    /cluster/s3/buckets/{bucket} /cluster/s3/buckets/design
-write  PUT    /cluster/s3/buckets/{bucket} /cluster/s3/buckets/design
-write  PATCH  /cluster/s3/buckets/{bucket} /cluster/s3/buckets/design
-write  DELETE /cluster/s3/buckets/{bucket}
+read   GET    /cluster/s3/buckets/{bucket} /cluster/s3/buckets/design /cluster/s3/buckets/VOLUME
+write  PUT    /cluster/s3/buckets/{bucket} /cluster/s3/buckets/design?unknown=1 /cluster/s3/buckets/VOLUME
+write  PATCH  /cluster/s3/buckets/{bucket} /cluster/s3/buckets/design?unknown=1 /cluster/s3/buckets/VOLUME
+write  DELETE /cluster/s3/buckets/{bucket} /cluster/s3/buckets/design?unknown=1 /cluster/s3/buckets/VOLUME
 read   GET    /cluster/shares           /cluster/shares
 read   POST   /cluster/shares           /cluster/shares?path=DIR /cluster/shares?path=DIR/file
 read   DELETE /cluster/shares           /cluster/shares?id=LINK

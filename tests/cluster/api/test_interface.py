@@ -62,7 +62,9 @@ def test_answers_are_as_declared(cluster: Cluster, endpoint: Endpoint) -> None:
         assert call(cluster.url, "PUT", f"/fs/{name}", b"data").status == 201
     if "{volume}" in endpoint.path:
         assert call(cluster.url, "PUT", "/volumes/declared").status == 201
-    url = cluster.url.rstrip("/") + endpoint.path.format(path=name, volume="declared")
+    if endpoint.path == routes.S3_BUCKET:
+        assert call(cluster.url, "PUT", f"{routes.S3_BUCKETS}/declared", b'{"tags": {"a": "b"}}').status == 201
+    url = cluster.url.rstrip("/") + endpoint.path.format(path=name, volume="declared", bucket="declared")
     if endpoint.path == routes.IDS:
         assert call(cluster.url, "POST", routes.GROUPS, b'{"name": "declared"}').status == 201
         url += "?group=declared"

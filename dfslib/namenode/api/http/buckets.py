@@ -8,7 +8,7 @@ from codecs import BOM_UTF8
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from aiohttp import web
@@ -103,7 +103,7 @@ class _Describe(Query[BucketDetailsBody], frozen=True):
     def read(self, txn: ReadTxn) -> BucketDetailsBody:
         bucket = get_bucket(txn, self.place.target.bucket)
         require(self.who.user, bucket.attr, SEARCH)
-        body, values = _body(txn, bucket), {}
+        body, values = _body(txn, bucket), dict[str, Any]()
         for kind in body.settings:
             with suppress(AccessDenied):
                 values[kind] = getattr(GetConfig(self.place, kind, self.who).read(txn).config, kind)
