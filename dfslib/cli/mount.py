@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 _OWN_OPTIONS: Final = frozenset({
     "allow_other", "uid", "gid", "cache", "names", "timeout", "token_file", "tls_ca", "passthrough", "meta",
-    "nohandles", "nfs", "hard", "data_url",
+    "nohandles", "nfs", "hard", "data_url", "inotify", "noinotify",
 })  # fmt: skip
 _SYSLOG: Final = Path("/dev/log")
 _MIB: Final = 1 << 20
@@ -125,6 +125,8 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
             settings = settings._replace(unchanging=True)
         elif option == "nohandles":
             settings = settings._replace(handles=False)
+        elif option in ("inotify", "noinotify"):
+            settings = settings._replace(inotify=option == "inotify")
         elif option == "hard":
             settings = settings._replace(timeout_s=math.inf)
         elif option == "nfs":

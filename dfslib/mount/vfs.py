@@ -123,6 +123,15 @@ class SharedResources(NamedTuple):
         return SharedResources(Memory(cache_bytes), BlockClient(ClientTls.of_environment()))
 
 
+class Caches(NamedTuple):
+    """The session and the state of a mount, for the replay of other clients' changes (mount/inotify)."""
+
+    session: SessionClient
+    kernel: KernelCache
+    files: OpenFiles
+    directories: OpenDirectories
+
+
 class VFS:
     """Implements `filesystem.FileSystem` and `session.client.Listener`. `name` identifies the mount to operators.
 
@@ -228,6 +237,8 @@ class VFS:
         self._naming = NamespaceOps(
             self._session, self._files, self._kernel, self._leases, self._lookups, self._writeback
         )
+        self.caches: Final = Caches(self._session, self._kernel, self._files, self._open_directories)
+        self.on_recall: Callable[[wire.Recall], None] | None = None
 
     def _queue_forget(self, ino: InodeId) -> None:
         """Break a cycle: the inode cache and the write-back feed the forget queue, which consults both of them."""
@@ -373,6 +384,8 @@ class VFS:
         self._recalls.handle(recall)
         for ino in recall.contents:
             self._passthrough.changed(ino)
+        if self.on_recall is not None:
+            self.on_recall(recall)
 
     def may_have_changed(self, named: wire.Recall) -> None:
         led_to = filter(None, self._naming.where(named.names))

@@ -148,6 +148,16 @@ def is_mounted(mountpoint: Path) -> bool:
         return found is not None
 
 
+def is_writable(number: int, device: str) -> bool:
+    """Return whether the mount with this id and device is known to lack the flag `ro`. Does not access the mount."""
+    try:
+        lines = Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]
+    except OSError:
+        return False
+    mounts = (line.split(b" ") for line in lines)
+    return any((int(one[0]), one[2].decode(), one[5][:2]) == (number, device, b"rw") for one in mounts)
+
+
 def _find(descriptor: int) -> Mounted | None:
     wanted = mount_id(descriptor)
     path = str(Path(f"/proc/self/fd/{descriptor}").readlink())
@@ -155,7 +165,7 @@ def _find(descriptor: int) -> Mounted | None:
     for line in Path("/proc/self/mountinfo").read_bytes().decode("utf-8", "surrogateescape").split("\n")[:-1]:
         fields = line.split(" ")
         kind, _, options = fields[fields.index("-") + 1 :]
-        if int(fields[0]) == wanted and kind == FSTYPE and _unescaped(fields[4]) in places:
+        if int(fields[0]) == wanted and kind == FSTYPE and unescaped(fields[4]) in places:
             words = f"{fields[5]},{options}".split(",")
             return Mounted(descriptor, wanted, fields[2], _owner(words), frozenset(words))
     return None
@@ -168,6 +178,6 @@ def _owner(options: list[str]) -> tuple[int, int] | None:
     return int(values.get("user_id", 0)), int(values.get("group_id", 0))
 
 
-def _unescaped(text: str) -> str:
+def unescaped(text: str) -> str:
     """Decode the octal escapes of whitespace and backslashes in a path from mountinfo."""
     return text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")

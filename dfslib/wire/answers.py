@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from dfslib.model import Attr, BlockId, Entry, Extent, InodeId, NodeId
+from dfslib.wire.changes import Changes
 from dfslib.wire.leases import Grant
 from dfslib.wire.objects import ObjectResult
 from dfslib.wire.quotas import QuotaGrant
@@ -202,7 +203,7 @@ class Followed(msgspec.Struct, frozen=True, array_like=True, tag=13):
 
 Result = (
     Done | Attributes | Entries | Layout | BlockGrants | Value | Names | LockAnswer | SpaceAnswer | Exporter | Grant
-    | Numbers | Followed | QuotaGrant | ObjectResult | Described
+    | Numbers | Followed | QuotaGrant | ObjectResult | Described | Changes
 )  # fmt: skip
 
 

@@ -67,6 +67,7 @@ from dfslib.wire.answers import (
     Target,
     Value,
 )
+from dfslib.wire.changes import ReadChanges, ScanChanges
 from dfslib.wire.leases import ALL_OF_THEM, RENEW, Acquire, Grant, Inode, Level, Recall, Release
 from dfslib.wire.objects import Call, Caller
 from dfslib.wire.open_modes import OpenMode, OpenModes, Probe, Probed
@@ -688,7 +689,7 @@ Operation = (
     | Allocate | Commit | Write | Abandon | Sync | GetXattr | SetXattr | ListXattrs | RemoveXattr | Punch
     | CopyRange | GetLock | SetLock | CancelLock | GetSpace | Goodbye | NoteAccess
     | ReadDeferred | GetExport | Release | Acquire | Reserve | Follow | Probed | Transferred | CreateUnnamed | Resolve
-    | ClaimQuota | ForClient | KeepAlive
+    | ClaimQuota | ForClient | KeepAlive | ReadChanges | ScanChanges
 )  # fmt: skip
 
 

@@ -235,7 +235,7 @@ def test_a_record_is_annotated_with_each_step_and_the_replaced_values(lmdb: Lmdb
     asyncio.run(lmdb.transact(two_steps))
     asyncio.run(lmdb.transact(getting(b"a")))
     steps = [{b"c": b"1", b"b": b"2"}, {b"b": None, b"a": b"new"}]
-    annotate.assert_called_once_with(steps, {b"a": b"old", b"b": None, b"c": None})
+    annotate.assert_called_once_with([steps], {b"a": b"old", b"b": None, b"c": None})
     (record,) = cursor.read()
     assert (record.head, record.before, record.changes) == (lmdb.history.head, before.chain, b"changes")
 

@@ -69,6 +69,7 @@ class FakeDatanode:
 
 
 NO_GATEWAYS = SimpleNamespace(look=None, change=None)
+NO_CHANGES = SimpleNamespace(read=None, scan=None)
 
 
 class Parts:
@@ -114,7 +115,16 @@ class Parts:
         receipts = ReclaimTokens(root_of(b""))
         quotas = QuotaGrants(self.engine, self.service, room)
         self.requests = Requests(
-            self.service, self.sessions, asking, reading, self.writing, receipts, writeback, quotas, NO_GATEWAYS
+            self.service,
+            self.sessions,
+            asking,
+            reading,
+            self.writing,
+            receipts,
+            writeback,
+            quotas,
+            NO_GATEWAYS,
+            NO_CHANGES,
         )
 
     def now_ns(self) -> int:

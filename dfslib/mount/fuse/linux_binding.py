@@ -85,6 +85,9 @@ _ENDED: Final = (errno.ENODEV, errno.EBADF)
 _TRY_AGAIN: Final = (errno.EAGAIN, errno.EINTR, errno.ENOENT)
 """ENOENT means that the request was interrupted before it could be read."""
 
+Interceptor = Callable[[KernelRequest], KernelAnswer | None]
+"""Answers a request in place of the file system, or returns None. It may raise what `Requests.at_once` raises."""
+
 
 class LinuxBinding:
     """Serves one mount. `serve` runs until it is unmounted, externally or by `stop`, or is fenced."""
@@ -112,6 +115,10 @@ class LinuxBinding:
         self._excess = 0
         """The references returned beyond that limit since the last such request."""
         self._was_used = False
+        self.last_request = 0
+        """The id of the latest request that counts as a use."""
+        self.interceptor: Interceptor | None = None
+        self.shown: Final = self._requests.shown
         self._running: dict[int, asyncio.Task[None]] = {}
         self._pending: dict[int, KernelRequest] = {}
         """The unanswered requests, including reads that run without a task."""
@@ -321,8 +328,11 @@ class LinuxBinding:
             if op == Op.FORGET or op == Op.BATCH_FORGET:
                 self._forget(request)
                 return
+            if self.interceptor is not None and (answer := self.interceptor(request)) is not None:
+                self._answer(unique, answer)
+                return
             if op != _STATFS:
-                self._was_used = True
+                self._was_used, self.last_request = True, unique
             refusal = self._fs.refusal() if self._may_refuse else None
             self._may_refuse = refusal is not None
             if refusal is not None and self._requests.is_refused(request):

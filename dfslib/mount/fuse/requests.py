@@ -175,7 +175,7 @@ class Requests:
     # ------------------------------------------------------------------------------------------ cached replies
 
     def _find_name(self, request: KernelRequest) -> KernelAnswer | None:
-        (name,) = _names(request.data, 1)
+        (name,) = split_names(request.data, 1)
         if name in _DOTS:
             return None
         if (attr := self._fs.find_name(request.caller, request.node, name)) is not None:
@@ -212,7 +212,7 @@ class Requests:
         return _EMPTY
 
     def _find_xattr(self, request: KernelRequest) -> KernelAnswer | None:
-        (name,) = _names(request.data[fuse.TWO.size :], 1)
+        (name,) = split_names(request.data[fuse.TWO.size :], 1)
         value = self._fs.find_xattr(request.node, name)
         if value is None:
             return None
@@ -220,23 +220,24 @@ class Requests:
 
     # ------------------------------------------------------------------------------------------------ answers
 
-    def _shown(self, attr: Attr) -> Attr:
+    def shown(self, attr: Attr) -> Attr:
+        """Return the attributes with the owner and group that the mount shows."""
         uid, gid = self._owners
         if uid is None and gid is None:
             return attr
         return replace(attr, uid=attr.uid if uid is None else uid, gid=attr.gid if gid is None else gid)
 
     def _entry(self, attr: Attr) -> KernelAnswer:
-        return KernelAnswer([fuse.pack_entry(self._shown(attr), self._fs.cache_s(attr.ino))], [attr.ino])
+        return KernelAnswer([fuse.pack_entry(self.shown(attr), self._fs.cache_s(attr.ino))], [attr.ino])
 
     def _attr(self, request: KernelRequest, attr: Attr) -> KernelAnswer:
         pack = fuse.pack_statx_out if request.op == Op.STATX else fuse.pack_attr_out
-        return KernelAnswer([pack(self._shown(attr), self._fs.cache_s(attr.ino))])
+        return KernelAnswer([pack(self.shown(attr), self._fs.cache_s(attr.ino))])
 
     # ------------------------------------------------------------------------------------- names, attributes
 
     async def _lookup(self, request: KernelRequest) -> KernelAnswer:
-        (name,) = _names(request.data, 1)
+        (name,) = split_names(request.data, 1)
         if name in _DOTS:
             return await self._decode_handle(request.node, parent=name == b"..")
         return self._entry(await self._fs.lookup(request.caller, request.node, name))
@@ -285,38 +286,38 @@ class Requests:
         return KernelAnswer([await self._fs.readlink(request.caller, request.node)])
 
     async def _symlink(self, request: KernelRequest) -> KernelAnswer:
-        name, target = _names(request.data, 2)
+        name, target = split_names(request.data, 2)
         return self._entry(await self._fs.symlink(request.caller, request.node, name, target))
 
     async def _mknod(self, request: KernelRequest) -> KernelAnswer:
         mode, rdev, umask, _ = fuse.FOUR.unpack_from(request.data)
-        (name,) = _names(request.data[fuse.FOUR.size :], 1)
+        (name,) = split_names(request.data[fuse.FOUR.size :], 1)
         return self._entry(await self._fs.mknod(request.caller, request.node, name, mode, rdev, umask))
 
     async def _mkdir(self, request: KernelRequest) -> KernelAnswer:
         mode, umask = fuse.TWO.unpack_from(request.data)
-        (name,) = _names(request.data[fuse.TWO.size :], 1)
+        (name,) = split_names(request.data[fuse.TWO.size :], 1)
         return self._entry(await self._fs.mkdir(request.caller, request.node, name, stat.S_IMODE(mode), umask))
 
     async def _unlink(self, request: KernelRequest) -> KernelAnswer:
-        (name,) = _names(request.data, 1)
+        (name,) = split_names(request.data, 1)
         await self._fs.unlink(request.caller, request.node, name)
         return _EMPTY
 
     async def _rmdir(self, request: KernelRequest) -> KernelAnswer:
-        (name,) = _names(request.data, 1)
+        (name,) = split_names(request.data, 1)
         await self._fs.rmdir(request.caller, request.node, name)
         return _EMPTY
 
     async def _rename(self, request: KernelRequest) -> KernelAnswer:
         (parent,) = fuse.NODE.unpack_from(request.data)
-        old, new = _names(request.data[fuse.NODE.size :], 2)
+        old, new = split_names(request.data[fuse.NODE.size :], 2)
         await self._fs.rename(request.caller, request.node, old, self._inode_of(parent), new, 0)
         return _EMPTY
 
     async def _rename2(self, request: KernelRequest) -> KernelAnswer:
         parent, flags, _ = fuse.RENAME2_IN.unpack_from(request.data)
-        old, new = _names(request.data[fuse.RENAME2_IN.size :], 2)
+        old, new = split_names(request.data[fuse.RENAME2_IN.size :], 2)
         await self._fs.rename(request.caller, request.node, old, self._inode_of(parent), new, flags)
         return _EMPTY
 
@@ -325,7 +326,7 @@ class Requests:
 
     async def _link(self, request: KernelRequest) -> KernelAnswer:
         (ino,) = fuse.NODE.unpack_from(request.data)
-        (name,) = _names(request.data[fuse.NODE.size :], 1)
+        (name,) = split_names(request.data[fuse.NODE.size :], 1)
         return self._entry(await self._fs.link(request.caller, InodeId(ino), request.node, name))
 
     # -------------------------------------------------------------------------------------------------- files
@@ -337,7 +338,7 @@ class Requests:
 
     async def _create(self, request: KernelRequest) -> KernelAnswer:
         flags, mode, umask, how = fuse.FOUR.unpack_from(request.data)
-        (name,) = _names(request.data[fuse.FOUR.size :], 1)
+        (name,) = split_names(request.data[fuse.FOUR.size :], 1)
         caller, mode = request.caller, stat.S_IMODE(mode)
         kill = _kills_privileges(caller, how)
         attr, opened = await self._fs.create(caller, request.node, name, mode, flags, umask, kill_privileges=kill)
@@ -429,9 +430,9 @@ class Requests:
             if size < 0:
                 break
             if entry.name in _DOTS:
-                out += (fuse.NO_ENTRY, fuse.pack_attr(self._shown(entry.attr)), dirent)
+                out += (fuse.NO_ENTRY, fuse.pack_attr(self.shown(entry.attr)), dirent)
             else:
-                out += (fuse.pack_entry(self._shown(entry.attr), self._fs.cache_s(entry.attr.ino)), dirent)
+                out += (fuse.pack_entry(self.shown(entry.attr), self._fs.cache_s(entry.attr.ino)), dirent)
                 nodes.append(entry.attr.ino)
         return KernelAnswer([b"".join(out)], nodes)
 
@@ -464,7 +465,7 @@ class Requests:
     async def _must_clear_setgid(self, request: KernelRequest) -> bool:
         if self.has_setxattr_flags:
             return bool(fuse.FOUR.unpack_from(request.data)[2] & fuse.SETXATTR_ACL_KILL_SGID)
-        attr = self._shown(await self._fs.getattr(request.caller, request.node, None))
+        attr = self.shown(await self._fs.getattr(request.caller, request.node, None))
         return bool(attr.mode & stat.S_ISGID) and not may_keep_setgid(request.caller, attr)
 
     async def _set_acl(self, request: KernelRequest, change: AclChange) -> KernelAnswer:
@@ -474,7 +475,7 @@ class Requests:
 
     async def _getxattr(self, request: KernelRequest) -> KernelAnswer:
         size, _ = fuse.TWO.unpack_from(request.data)
-        (name,) = _names(request.data[fuse.TWO.size :], 1)
+        (name,) = split_names(request.data[fuse.TWO.size :], 1)
         return _sized(await self._fs.getxattr(request.caller, request.node, name), size)
 
     async def _listxattr(self, request: KernelRequest) -> KernelAnswer:
@@ -483,7 +484,7 @@ class Requests:
         return _sized(b"".join(name + b"\0" for name in names), size)
 
     async def _removexattr(self, request: KernelRequest) -> KernelAnswer:
-        (name,) = _names(request.data, 1)
+        (name,) = split_names(request.data, 1)
         if name in ACL_XATTRS:
             return await self._set_acl(request, AclChange(name == DEFAULT_XATTR, b""))
         await self._fs.removexattr(request.caller, request.node, name)
@@ -510,7 +511,7 @@ class Requests:
 _ATTR_BYTES: Final = len(fuse.pack_attr(Attr(InodeId(fuse.ROOT_ID), FileType.DIRECTORY, 0o755)))
 
 
-def _names(data: memoryview, count: int) -> list[bytes]:
+def split_names(data: memoryview, count: int) -> list[bytes]:
     """Split off `count` NUL-terminated names. Raises Malformed."""
     parts = bytes(data).split(b"\0")
     if len(parts) <= count:

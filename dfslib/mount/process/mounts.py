@@ -21,13 +21,15 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from dfslib.errors import InputOutput, InUse, InvalidArgument, NotFound, NotSupported, Unavailable, VolumeFenced
-from dfslib.model import FLUSH_XATTR, ROOT, FileType, InodeId
+from dfslib.model import FIRST_SNAPSHOT_INODE, FLUSH_XATTR, ROOT, FileType, InodeId
 from dfslib.mount.exports.tree import TreeWithExports
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog
 from dfslib.mount.fuse.linux_binding import LinuxBinding
 from dfslib.mount.fuse.mount_options import MS_NOATIME, flags_of, for_fusermount
 from dfslib.mount.fuse.mounting import MountOptions, vacated
 from dfslib.mount.fuse.requests import Owners
+from dfslib.mount.inotify.follower import Follower
+from dfslib.mount.inotify.watches import Watches
 from dfslib.mount.process.watchdog import Watchdog
 from dfslib.mount.vfs import VFS, SharedResources
 from dfslib.runtime.logs import event
@@ -60,6 +62,7 @@ class MountSettings(NamedTuple):
     - `ca`: the value for DFS_TLS_CA.
     - `max_fuse_minor`: the value of DFS_FUSE_MINOR.
     - `handles`: support file handles. A subdirectory never does, because a handle does not say where its file is.
+    - `inotify`: raise inotify events for other clients' changes.
     - `replaces`: the device number of a dead mount. Nothing is mounted unless that is still at the mount point.
 
     The timeout, `lost_found`, `data_url` and the write-back settings are described in vfs/options.py.
@@ -91,6 +94,7 @@ class MountSettings(NamedTuple):
     replaces: str | None = None
     data_url: str = ""
     person: tuple[int, int] | None = None
+    inotify: bool = False
 
 
 def default_binding() -> str:
@@ -108,6 +112,7 @@ class Mounts:
         self.resources: Final = SharedResources.create(cache_bytes)
         self.session_watchdog: Final = Watchdog()
         self.abort_watchdog: Final = AbortWatchdog()
+        self.watches: Final = Watches()
         self.running: Final[set[Mount]] = set()
 
     async def __aenter__(self) -> Self:
@@ -120,6 +125,7 @@ class Mounts:
             for mount in self.running:
                 mount.abandon()
             await asyncio.gather(*(mount.ended() for mount in self.running), return_exceptions=True)
+            await self.watches.close()
             await self.resources.connections.close()
             self.abort_watchdog.close()
             self.session_watchdog.close()
@@ -159,6 +165,7 @@ class Mount:
         )  # fmt: skip
         self._vfs = VFS(settings.url, f"{host}:{settings.mountpoint}", options, SYSTEM, mounts.resources)
         self._binding: LinuxBinding | None = None
+        self._follower: Follower | None = None
         self._ready = asyncio.Event()
         self._disconnected = asyncio.Event()
         self._was_fenced = False
@@ -257,6 +264,8 @@ class Mount:
         if self._binding is None:
             self._serving.cancel()
         else:
+            if self._follower is not None:
+                await self._follower.close()
             await self._binding.stop()
 
     async def _run(self) -> bool:
@@ -331,8 +340,20 @@ class Mount:
             is_hard=settings.timeout_s == math.inf, replaces=settings.replaces,
         )  # fmt: skip
         owners = Owners(settings.uid, settings.gid)
-        self._binding = LinuxBinding(tree, settings.mountpoint, options, owners, SYSTEM)
-        await self._binding.serve(self._ready.set, self._mounts.abort_watchdog)
+        self._binding = binding = LinuxBinding(tree, settings.mountpoint, options, owners, SYSTEM)
+
+        def ready() -> None:
+            has_changes = root < FIRST_SNAPSHOT_INODE  # snapshots have none, and the namenode sees none of an export's
+            if settings.inotify and has_changes and binding.own_device is not None and self._stopping is None:
+                self._follower = Follower(self._vfs, binding, settings.mountpoint, root, self._mounts.watches)
+                self._follower.start()
+            self._ready.set()
+
+        try:
+            await binding.serve(ready, self._mounts.abort_watchdog)
+        finally:
+            if self._follower is not None:
+                await self._follower.close()
 
 
 async def _until_any(*events: asyncio.Event) -> None:

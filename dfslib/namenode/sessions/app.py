@@ -44,6 +44,7 @@ from dfslib.tree.transactions.engine import Undecided
 from dfslib.wire import routes
 from dfslib.wire.answers import attrs_in
 from dfslib.wire.api import allowed
+from dfslib.wire.changes import Changes
 from dfslib.wire.leases import LEASE_S
 from dfslib.wire.objects import Caller, Found, Listing, Parts, Uploads
 from dfslib.wire.params import Params
@@ -80,7 +81,7 @@ log = logging.getLogger("dfs.sessions")
 
 _NOT_IDEMPOTENT: Final = frozenset({Open, Close, Allocate})
 """Requests that need no transaction but are not idempotent, so their answers are kept for retries."""
-_READ_AGAIN: Final = frozenset({Layout, Entries, Described, Found, Listing, Parts, Uploads})
+_READ_AGAIN: Final = frozenset({Layout, Entries, Changes, Described, Found, Listing, Parts, Uploads})
 """Results that a retry reads again. Keeping them could evict answers that cannot be reproduced."""
 _HEARTBEAT_S: Final = 10.0
 _KEEPALIVE_S: Final = 1.0
@@ -244,7 +245,7 @@ class SessionRoutes:
             self._sessions.leases.renew(session)
             self._note_time(session, request.time_ms)
             if isinstance(request.operation, Goodbye):
-                session.leaves_volume = True
+                session.leaves_volume = session.has_said_goodbye = True
                 self._sessions.disconnected(session, connection)
                 await self._sessions.end(session)
                 connection.send(Answer(request.seq, self._requests.done))

@@ -13,6 +13,7 @@ from dfslib.model import Attr, FileType, InodeId, is_in_snapshot
 from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.operations.learned import needs_lookup
 from dfslib.namenode.operations.service import Service
+from dfslib.namenode.sessions.changes import ChangeRequests
 from dfslib.namenode.sessions.contexts import Contexts, Fence
 from dfslib.namenode.sessions.locking.waits import UNLOCK, WRITE
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
@@ -27,6 +28,7 @@ from dfslib.tree.operations.mount_requests import operation_of
 from dfslib.tree.operations.operation import Operation
 from dfslib.tree.operations.places import ByNumber, Named
 from dfslib.wire import session as wire
+from dfslib.wire.changes import ReadChanges, ScanChanges
 from dfslib.wire.open_modes import OpenMode, Probed
 from dfslib.wire.quotas import ClaimQuota
 
@@ -60,6 +62,7 @@ class Requests:
         writeback: WritebackRequests,
         quotas: QuotaGrants,
         gateways: GatewayCalls,
+        changes: ChangeRequests,
     ) -> None:
         self._service = service
         self._sessions = sessions
@@ -116,6 +119,8 @@ class Requests:
             wire.Follow: self._writeback.follow,
             ClaimQuota: quotas.claim,
             wire.ForClient: gateways.change,
+            ReadChanges: changes.read,
+            ScanChanges: changes.scan,
         }
 
     def look(self, session: Session, operation: wire.Operation) -> wire.Result | None:
@@ -305,10 +310,15 @@ class Requests:
     async def _create(self, session: Session, seq: int, request: wire.Create) -> wire.Attributes:
         """Create an inode, and open it if requested. Raises Exists, IsADirectory and other namespace errors."""
         about = self._lookup(session, wire.Lookup(request.parent, request.name)).attr.ino if request.repeats else None
-        answer = await self._attributes(
-            session, seq, operation_of(request), request.parent, is_acknowledged=request.is_salvage,
-            repeats=request.repeats, about=about,
-        )  # fmt: skip
+        creating, name = self._sessions.sharing.creating, (request.parent, request.name)
+        creating.add(name)
+        try:
+            answer = await self._attributes(
+                session, seq, operation_of(request), request.parent, is_acknowledged=request.is_salvage,
+                repeats=request.repeats, about=about,
+            )  # fmt: skip
+        finally:
+            creating.discard(name)
         session.learn(request.parent, request.name, answer.attr.ino)
         if not request.open or answer.attr.type is not FileType.FILE:
             return answer

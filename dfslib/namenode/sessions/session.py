@@ -112,6 +112,8 @@ class Session:
         """The number of exclusive leases recalled from it."""
         self.is_evicted = False
         """It is about to end, and cannot be resumed."""
+        self.has_said_goodbye = False
+        """The mount has ended it, after flushing."""
         self.use: Use | None = None
         """The volume that it has mounted, as it joined it."""
         self.leaves_volume = False

@@ -30,6 +30,8 @@ from dfslib.wire.open_modes import OpenMode
 _RECLAIM_S: Final = 3.0
 """How long after a start conflicting opens wait for mounts to reclaim their modes. Mounts reconnect within a second.
 A dead one must not block all writers for its whole grace period."""
+_CUT_SHORT_MAX: Final = 1 << 14
+"""The most files that are remembered as cut short. Watchers ask about them within seconds."""
 _WRITING: Final = (OpenMode.WRITE, OpenMode.MAP, OpenMode.DIRECT)
 _RECORDED: Final = (*_WRITING, OpenMode.EXECUTE)
 _RUNNING: Final = "the file is running as a program on a mount; write a new file and rename it over this one"
@@ -50,6 +52,10 @@ class Sharing:
         self._abandoned: set[InodeId] = set()
         """Files whose MAP holder vanished while others had them open DIRECT. What it stored in its mapping may be lost.
         Programs such as SQLite rebuild that only if nobody else has the file open, so nobody maps it until then."""
+        self._cut_short: dict[InodeId, None] = {}
+        """Files whose last writer's mount vanished while it had them open, oldest first."""
+        self.creating: Final[set[tuple[InodeId, bytes]]] = set()
+        """The names of files that are being created, and whose opens are about to be recorded."""
         self._complete = asyncio.Event()
         """Set when every session from before the start has reclaimed its modes or has ended."""
         self._reclaim_until_s = 0.0
@@ -114,6 +120,8 @@ class Sharing:
         """Record an open without checking it: the mount has already granted it."""
         if mode is not OpenMode.READ:
             self._files.setdefault(ino, {})[session.id, mode] = next(self._serials)
+            if ino in self._cut_short and mode in _WRITING:
+                del self._cut_short[ino]
 
     def closed(self, session: Session, ino: InodeId) -> None:
         """Record that the session has closed the file."""
@@ -123,6 +131,30 @@ class Sharing:
     def ended(self, session: Session) -> None:
         """Record that a session ended with files open, so its writable mappings may be lost. Call before `closed`."""
         self._abandoned.update(ino for ino in session.opens if (session.id, OpenMode.MAP) in self._files.get(ino, ()))
+        if not session.has_said_goodbye:
+            self._cut_short |= {ino: None for ino in session.opens if session.id in self._writers(ino)}
+            for ino in list(self._cut_short)[:-_CUT_SHORT_MAX]:
+                del self._cut_short[ino]
+
+    # Watchers, which must not take a file for whole while it is written.
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the table has the opens of all sessions, including those from before the start."""
+        return self._complete.is_set()
+
+    def is_written_by_others(self, session: Session, ino: InodeId) -> bool:
+        return ino in self._files and any(one != session.id for one in self._writers(ino))
+
+    def is_cut_short(self, ino: InodeId) -> bool:
+        """Return whether the file's last writer never closed it, because its mount died or was evicted."""
+        return ino in self._cut_short
+
+    async def probe_writers(self, session: Session, inodes: Sequence[InodeId]) -> None:
+        """Ask the other mounts whether they still have these files open for writing."""
+        await asyncio.gather(
+            *(self._refresh(ino, self._conflicts(session.id, ino, OpenMode.EXECUTE)) for ino in inodes)
+        )
 
     # Changes by clients that open nothing.
 
@@ -185,6 +217,9 @@ class Sharing:
     def _holders(self, ino: InodeId, mode: OpenMode) -> list[str]:
         """Return the ids of the sessions that have a file open in `mode`. Safe to call from any thread."""
         return [session_id for session_id, held in list(self._files.get(ino, ())) if held is mode]
+
+    def _writers(self, ino: InodeId) -> list[str]:
+        return [session_id for session_id, held in self._files.get(ino, ()) if held in _WRITING]
 
     def _conflicts(self, session_id: str, ino: InodeId, mode: OpenMode) -> list[_Holding]:
         holdings = self._files.get(ino)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import filterfalse
 from typing import Final, TypeVar
 
@@ -58,7 +58,7 @@ class Draft(Overlay):
         """The previous values of the keys in `writes`."""
         self.each: Final[list[tuple[object, Writes]]] = []
         """The author and the writes of each transaction."""
-        self.steps: Final[list[Writes]] = []
+        self.steps: Final[list[Sequence[Writes]]] = []
         """What each transaction wrote, divided at each `end_step`."""
         self.size = 0
         """Of all keys and values written, in bytes."""
@@ -85,7 +85,7 @@ class Draft(Overlay):
         self.size += sum(map(len, writes)) + sum(map(len, filter(None, writes.values())))
         self.writes.update(writes)
         self.each.append((by, writes))
-        self.steps.extend(buffer.steps or [writes])
+        self.steps.append(buffer.steps or [writes])
         return result
 
     def finish(self, records: Writes) -> Memtable:

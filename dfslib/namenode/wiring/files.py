@@ -63,6 +63,7 @@ from dfslib.namenode.quotas.marking import Marker
 from dfslib.namenode.quotas.room import Room
 from dfslib.namenode.replication.group.follower_disks import FollowerDisks
 from dfslib.namenode.sessions.app import SessionRoutes
+from dfslib.namenode.sessions.changes import ChangeRequests
 from dfslib.namenode.sessions.contexts import Contexts
 from dfslib.namenode.sessions.quota_grants import QuotaGrants
 from dfslib.namenode.sessions.reading import Reading
@@ -172,6 +173,7 @@ class Files:
                 WritebackRequests(engine, service, self.sessions, contexts, deferral, writing, reclaim_tokens),
                 QuotaGrants(engine, service, room),
                 GatewayCalls(engine, files, writing, callers, limits, webdav),
+                ChangeRequests(durability.feed, store.engine, self.sessions.sharing, wall_ns),
             ),
             volumes,
             cluster,

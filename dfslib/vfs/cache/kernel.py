@@ -165,10 +165,10 @@ class KernelCache:
                 (directories if self.attributes.is_directory(entry[1]) else others).append(entry)
         return directories + others
 
-    async def until_notified(self) -> None:
-        """Wait until the kernel has processed all notifications about names that are queued."""
+    async def until_notified(self, directory: InodeId | None = None) -> None:
+        """Wait until the kernel has processed the queued notifications about names: in one directory, or in all."""
         if self._notifier is not None:
-            await self._notifier.expire([], [])
+            await self._notifier.expire([], [] if directory is None else [directory])
 
     async def _drop_name(self, dropping: Awaitable[None], drop: PendingDrop | None) -> None:
         try:

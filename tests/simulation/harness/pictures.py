@@ -68,7 +68,8 @@ class Past:
                 store = applier.views.memtable.over(LmdbTxn(txn))
                 before = {key: value for kind in _KINDS for key, value in store.scan(kind, bytes([kind[0] + 1]))}
             commit = prepare(applier, draft)
-            self._note(applier.recorder.history.head, commit.step.history.head, draft.steps, before)
+            steps = [writes for transaction in draft.steps for writes in transaction]
+            self._note(applier.recorder.history.head, commit.step.history.head, steps, before)
             return commit
 
         Applier.prepare = prepare_and_note  # type: ignore[method-assign,assignment]

@@ -47,7 +47,7 @@ from dfslib.vfs.options import Options
 from dfslib.wire import routes
 from tests.deadline import DEADLINE_S
 from tests.fixtures.memory_engine import MemoryEngine
-from tests.model.namenode_parts import NO_GATEWAYS
+from tests.model.namenode_parts import NO_CHANGES, NO_GATEWAYS
 from tests.unit.namenode.no_limits import NO_LIMITS
 
 
@@ -178,6 +178,7 @@ class InProcess:
             writeback,
             quotas,
             NO_GATEWAYS,
+            NO_CHANGES,
         )
         cluster = Cluster()
         volumes = Volumes(self.engine, service, self.sessions, stamp, time.monotonic)

@@ -16,9 +16,13 @@ from dfslib.tree import keys
 from dfslib.tree.transactions.engine import Writes
 
 Change = tuple[bytes, bytes | None, bytes | None]
-"""The key of a name or an inode, and its values before and after a transaction. None means absent."""
+"""The key of a name or an inode, and its values before and after a transaction. None means absent.
+
+A mount's transaction also lists the key of its result slot, without values, because that names the session.
+"""
 
 _KINDS: Final = (keys.DENTRIES[0], keys.INODES[0])
+_SLOTS: Final = keys.RESULT_SLOTS[0]
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(list[list[Change]]).decode
 
@@ -32,21 +36,23 @@ class Commit(NamedTuple):
     transactions: list[list[Change]]
 
 
-def encode_changes(transactions: Sequence[Writes], was: Writes) -> bytes | None:
+def encode_changes(transactions: Sequence[Sequence[Writes]], was: Writes) -> bytes | None:
     """Encode the old and new values of the entries and inodes that a commit changed, for its log record.
 
-    `was` has the values from before the commit. Returns None for a commit that begins or ends a restore, because events
-    cannot describe it.
+    Each transaction is a list of steps. `was` has the values from before the commit. Returns None for a commit that
+    begins or ends a restore, because events cannot describe it.
     """
     if keys.RESTORING in was:
         return None
     now: dict[bytes, bytes | None] = {}
     found: list[list[Change]] = []
-    for writes in transactions:
-        changes = [(key, now.get(key, was[key]), value) for key, value in writes.items() if key[0] in _KINDS]
-        now.update((key, value) for key, _, value in changes)
-        if changes:
-            found.append(changes)
+    for steps in transactions:
+        slots: list[Change] = [(key, None, None) for writes in steps for key in writes if key[0] == _SLOTS]
+        for writes in steps:
+            changes = [(key, now.get(key, was[key]), value) for key, value in writes.items() if key[0] in _KINDS]
+            now.update((key, value) for key, _, value in changes)
+            if changes:
+                found.append(changes + slots[:1])
     return _encode(found)
 
 

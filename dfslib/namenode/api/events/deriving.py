@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from dfslib.model import Attr, FileType, InodeId
+from dfslib.model import ROOT, Attr, FileType, InodeId
 from dfslib.namenode.api.events.changes import Change, Commit, decode_changes
 from dfslib.namenode.api.events.names import Names, Place
 from dfslib.namenode.replication.log.tail import Cursor
@@ -45,6 +45,10 @@ class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
     `old_path` is the source of a move or the other name of an exchange. It is None for a directory that was moved out
     of a deleted tree. `has_below` marks a directory that may have had entries, so the event concerns all paths below
     it. `size`, `version` and `mtime_ns` are None after a deletion. `time_ns` is the time of the commit.
+
+    The other fields are for mounts (sessions/changes.py). `parent` and `old_parent` are the directories of the paths.
+    `is_written` says that a file has new content. `lost` is the inode that `path` led to before. `session` is the mount
+    that made the change, if any.
     """
 
     kind: Kind
@@ -57,6 +61,11 @@ class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
     size: int | None = None
     version: int | None = None
     mtime_ns: int | None = None
+    parent: InodeId = InodeId(0)
+    old_parent: InodeId = InodeId(0)
+    is_written: bool = False
+    lost: Attr | None = None
+    session: str = ""
 
 
 class _Named(NamedTuple):
@@ -67,6 +76,9 @@ class _Named(NamedTuple):
     type: FileType
     path: bytes | None
 
+
+_Inodes = dict[InodeId, tuple[Attr | None, Attr | None]]
+"""The inodes that a transaction has written, with their attributes before and after it."""
 
 _decode_dentry: Final = msgspec.msgpack.Decoder(Dentry).decode
 _decode_attr: Final = msgspec.msgpack.Decoder(Attr).decode
@@ -94,8 +106,12 @@ def derive_events(names: Names, changes: Sequence[Change], time_ns: int) -> list
     """Return the events of one transaction, in an order in which they can be replayed, and apply it to `names`."""
     removed_names: list[tuple[Place, Dentry]] = []
     added_names: list[tuple[Place, Dentry]] = []
-    inodes: dict[InodeId, tuple[Attr | None, Attr | None]] = {}
+    inodes: _Inodes = {}
+    session = ""
     for key, old, new in changes:
+        if key.startswith(keys.RESULT_SLOTS):
+            session = keys.session_of_slot(key)
+            continue
         if key[:1] == keys.INODES:
             inodes[keys.inode_of(key)] = _attr(old), _attr(new)
             continue
@@ -119,13 +135,11 @@ def derive_events(names: Names, changes: Sequence[Change], time_ns: int) -> list
     for ino, (before, after) in inodes.items():
         if before is None or after is None or ino in moved or not _is_changed(before, after, ino in touched):
             continue
-        events += [_event(Kind.CHANGED, path, ino, after.type, after) for path in _paths(names, after)]
-    return [replace(event, time_ns=time_ns) for event in events]
+        events += [_event(Kind.CHANGED, one, inodes) for one in _names_of(names, after)]
+    return [replace(event, time_ns=time_ns, session=session) for event in events]
 
 
-def _name_events(
-    left: Iterable[_Named], made: Sequence[_Named], inodes: dict[InodeId, tuple[Attr | None, Attr | None]]
-) -> Iterator[Event]:
+def _name_events(left: Iterable[_Named], made: Sequence[_Named], inodes: _Inodes) -> Iterator[Event]:
     """Yield the events for removed and added names: deletions first, except of names that a move replaces.
 
     Names in a detached directory, which a program may still use, count as absent.
@@ -139,39 +153,45 @@ def _name_events(
     removed += [source for source, one in pairs if source and one.path is None]
     new_files = {one.place for source, one in pairs if source is None and one.type is FileType.FILE}
     replaced = {one.place for one in removed if one.type is FileType.FILE} & new_files
+    lost = {one.place: inodes[one.ino][0] for one in removed if one.ino in inodes}
     for one in removed:
         if one.path is not None and one.place not in moves.values() and one.place not in replaced:
             was_empty = one.ino in inodes and inodes[one.ino][1] is None  # otherwise its entries are deleted later
-            yield _event(Kind.DELETED, one.path, one.ino, one.type, has_below=not was_empty)
+            yield _event(Kind.DELETED, one, {}, lost=lost.get(one.place), has_below=not was_empty)
     swapped: set[Place] = set()
     for source, one in pairs:
         if one.path is None or one.place in swapped:
             continue
-        after = inodes.get(one.ino, (None, None))[1]
         if one.place in replaced:
-            yield _event(Kind.CHANGED, one.path, one.ino, one.type, after)
+            yield replace(_event(Kind.CHANGED, one, inodes, lost=lost.get(one.place)), is_written=True)
         elif source is None or (source.path is None and one.type is not FileType.DIRECTORY):
-            yield _event(Kind.CREATED, one.path, one.ino, one.type, after)
+            yield _event(Kind.CREATED, one, inodes)
         elif source.path is not None and moves.get(one.place) == source.place:
             swapped.add(source.place)
-            yield _event(Kind.EXCHANGED, one.path, one.ino, one.type, after, source.path, has_below=True)
+            yield _event(Kind.EXCHANGED, one, inodes, source, has_below=True)
         else:
-            yield _event(Kind.MOVED, one.path, one.ino, one.type, after, source.path, has_below=True)
+            yield _event(Kind.MOVED, one, inodes, source, lost=lost.get(one.place), has_below=True)
 
 
 def _event(
     kind: Kind,
-    path: bytes,
-    ino: InodeId,
-    type: FileType,
-    attr: Attr | None = None,
-    old_path: bytes | None = None,
+    named: _Named,
+    inodes: _Inodes,
+    source: _Named | None = None,
     *,
+    lost: Attr | None = None,
     has_below: bool = False,
 ) -> Event:
+    assert named.path is not None
+    before, attr = inodes.get(named.ino, (None, None))
     size, version, mtime_ns = (None, None, None) if attr is None else (attr.size, attr.version, attr.mtime_ns)
-    has_below = has_below and (type is FileType.DIRECTORY or kind is Kind.EXCHANGED)
-    return Event(kind, path, type, ino, 0, old_path, has_below, size, version, mtime_ns)
+    has_below = has_below and (named.type is FileType.DIRECTORY or kind is Kind.EXCHANGED)
+    old_path, old_parent = (None, InodeId(0)) if source is None else (source.path, source.place[0])
+    is_written = named.type is FileType.FILE and before is not None and before.version != version
+    return Event(
+        kind, named.path, named.type, named.ino, 0, old_path, has_below, size, version, mtime_ns,
+        named.place[0], old_parent, is_written, lost,
+    )  # fmt: skip
 
 
 def _is_changed(before: Attr, after: Attr, entries: bool) -> bool:
@@ -187,11 +207,12 @@ def _is_changed(before: Attr, after: Attr, entries: bool) -> bool:
     return replace(before, atime_ns=after.atime_ns, project=after.project) != after
 
 
-def _paths(names: Names, attr: Attr) -> list[bytes]:
-    if attr.is_dir:
-        path = names.directory(attr.ino)
-        return [] if path is None else [path]
-    return [path for place in names.of(attr.ino) if (path := names.path(place)) is not None]
+def _names_of(names: Names, attr: Attr) -> list[_Named]:
+    """Return the inode's names that are in the tree. The root has one without a directory."""
+    if attr.ino == ROOT:
+        return [_Named((InodeId(0), b""), ROOT, attr.type, b"")]
+    found = [_Named(place, attr.ino, attr.type, names.path(place)) for place in names.of(attr.ino)]
+    return [one for one in found if one.path is not None]
 
 
 def _attr(data: bytes | None) -> Attr | None:

@@ -36,10 +36,10 @@ def shown_to(
     who: Principal, events: Sequence[tuple[EventCursor, Event]], txn: ReadTxn
 ) -> list[tuple[EventCursor, Event | Unknown]]:
     """Return the events as a client with a scope or a uid may see them. Consecutive resets are merged."""
-    tops, may_list = who.scope.paths, cache(partial(_may_list, txn, who))
+    tops, is_listable = who.scope.paths, cache(partial(may_list, txn, who))
     shown: list[tuple[EventCursor, Event | Unknown]] = []
     for place, event in events:
-        if (seen := _seen(event, tops, may_list)) is None:
+        if (seen := _seen(event, tops, is_listable)) is None:
             continue
         if isinstance(seen, Unknown) and shown and shown[-1][1] == seen:
             shown.pop()
@@ -47,12 +47,12 @@ def shown_to(
     return shown
 
 
-def _seen(event: Event, tops: Sequence[bytes], may_list: Callable[[bytes], bool | None]) -> Event | Unknown | None:
+def _seen(event: Event, tops: Sequence[bytes], listable: Callable[[bytes], bool | None]) -> Event | Unknown | None:
     if not (tops := [top for top in tops if concerns(event, top)]):
         return None
     paths = [path for path in (event.path, event.old_path) if path is not None]
     inside = [path for path in paths if any(is_at_or_below(path, top) for top in tops)]
-    permitted = [path in tops or may_list(path.rpartition(b"/")[0]) for path in inside]
+    permitted = [path in tops or listable(path.rpartition(b"/")[0]) for path in inside]
     if None in permitted:
         return _GONE
     if not all(permitted):
@@ -62,7 +62,7 @@ def _seen(event: Event, tops: Sequence[bytes], may_list: Callable[[bytes], bool 
     return (seen_from(event, tops[0]) or _EXCHANGED) if len(tops) == 1 else _CROSSES
 
 
-def _may_list(txn: ReadTxn, who: Principal, path: bytes) -> bool | None:
+def may_list(txn: ReadTxn, who: Principal, path: bytes) -> bool | None:
     """Return whether the client may list the directory at `path` now, or None if it could see that there is none."""
     if who.user is None:
         return True

@@ -21,8 +21,8 @@ _RECORD_BYTES: Final = 300
 
 _position: Final = attrgetter("position")
 
-Annotate = Callable[[Sequence[Writes], Writes], bytes | None]
-"""Returns `Record.changes`, given the writes of each transaction of a commit and the values that they replace."""
+Annotate = Callable[[Sequence[Sequence[Writes]], Writes], bytes | None]
+"""Returns `Record.changes`, given the steps of each transaction of a commit and the values that they replace."""
 
 
 class Trimmed(Exception):

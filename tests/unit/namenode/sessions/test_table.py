@@ -45,7 +45,7 @@ from tests.deadline import DEADLINE_S
 from tests.fixtures.blocks import block_context, block_writer
 from tests.fixtures.memory_engine import MemoryEngine
 from tests.interleaving import chance, memory_engine, run
-from tests.model.namenode_parts import NO_GATEWAYS
+from tests.model.namenode_parts import NO_CHANGES, NO_GATEWAYS
 from tests.unit.namenode.no_limits import NO_LIMITS
 
 FILE = NewInode(type=FileType.FILE, mode=0o644)
@@ -318,7 +318,16 @@ def requests_on(engine: MemoryEngine, sessions: Sessions) -> Requests:
     writeback = WritebackRequests(engine, service, sessions, asking, deferral, writing, ReclaimTokens(root_of(b"")))
     quotas = QuotaGrants(engine, service, Room(engine, sessions, time.time_ns))
     return Requests(
-        service, sessions, asking, reading, writing, ReclaimTokens(root_of(b"")), writeback, quotas, NO_GATEWAYS
+        service,
+        sessions,
+        asking,
+        reading,
+        writing,
+        ReclaimTokens(root_of(b"")),
+        writeback,
+        quotas,
+        NO_GATEWAYS,
+        NO_CHANGES,
     )
 
 

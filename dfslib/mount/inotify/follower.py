@@ -1,0 +1,327 @@
+"""Follows other clients' changes for as long as a program watches the mount.
+
+    wait for a watcher ─► take a position in the feed ─► catch up ─► read a page ─► replay it ─► ...
+
+The kernel does not report a new watch, so /proc is scanned for one. Catching up reports the entries that may have
+changed in a time without events: before the watch was found, in a gap of the feed, or while a replay failed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import OrderedDict, deque
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import DfsError
+from dfslib.model import FileType, InodeId
+from dfslib.mount.fuse import protocol as fuse
+from dfslib.mount.fuse.linux_binding import LinuxBinding
+from dfslib.mount.inotify.helper import Helper
+from dfslib.mount.inotify.replay import Missed, Replay
+from dfslib.mount.inotify.responder import Responder
+from dfslib.mount.inotify.watches import Share, Watches
+from dfslib.mount.vfs import VFS
+from dfslib.runtime.backoff import Backoff
+from dfslib.runtime.logs import event
+from dfslib.vfs.cache.dentries import Name
+from dfslib.vfs.cache.kernel import CACHE_S
+from dfslib.wire.changes import ASKED_MAX, Action, Change, Changes, ReadChanges, ScanChanges, Writing
+from dfslib.wire.leases import Recall
+
+log = logging.getLogger("dfs.inotify")
+
+_BUSY_SCAN_S: Final = 0.25
+_QUIET_SCAN_S: Final = 1.0
+_WATCHED_SCAN_S: Final = 5.0
+"""The intervals of scans: while programs use the mount, for a while afterwards, and to notice the last watch end."""
+_NEW_WATCH_S: Final = 0.5
+"""How long the changes in a new directory wait for a recursive watcher to watch it."""
+_NEW_WATCH_POLL_S: Final = 0.002
+_NOT_RECURSIVE_S: Final = 10.0
+"""How long no further change waits after that wait was in vain."""
+_RECALL_DELAY_NS: Final = 500_000_000
+"""How much older than its recall a change may look."""
+_SKEW_S: Final = 5.0
+"""How far the clocks that stamp changes may differ, including the delay of write-back."""
+_RECALLS_MAX: Final = 1024
+_REMEMBERED_MAX: Final = 1 << 15
+"""The limit on reported names and on unclosed files, at about 200 bytes each."""
+_POSTPONED_S: Final = 0.25
+_RETRY_FIRST_S: Final = 0.2
+_RETRY_MOST_S: Final = 10.0
+
+
+class Follower:
+    """Raises the events of one mount, from `start` until `close`."""
+
+    def __init__(self, vfs: VFS, binding: LinuxBinding, mountpoint: Path, root: InodeId, watches: Watches) -> None:
+        assert binding.own_device is not None
+        self._vfs = vfs
+        self._session, self._kernel = vfs.caches.session, vfs.caches.kernel
+        self._binding = binding
+        self._device = binding.own_device
+        self._mountpoint = mountpoint
+        self._root = root
+        self._watches = watches
+        self._loop = asyncio.get_running_loop()
+        self._responder = Responder(vfs, root, binding.shown)
+        self._helper = Helper(self._responder, mountpoint, self._device)
+        self._replay = Replay(vfs, self._responder, self._helper, self._device, self._is_watched)
+        self._task: asyncio.Task[None] | None = None
+        self._recalls: deque[tuple[float, Recall]] = deque(maxlen=_RECALLS_MAX)
+        """Recent recalls with their times. They show where other clients have been while no events arrived."""
+        self._was_recalled = asyncio.Event()
+        self._position = ""
+        self._until_ns = 0
+        """The namenode's time up to which changes have been read."""
+        self._missed: dict[InodeId, int] = {}
+        """The directories to catch up on, each with the time since when."""
+        self._unclosed: dict[InodeId, float] = {}
+        """The files whose IN_CLOSE_WRITE is due, each with the time from which to ask for it."""
+        self._reported: OrderedDict[Name, FileType] = OrderedDict()
+        """Names that watchers have been given, and may have to be told the end of."""
+        self._new_directories: dict[InodeId, float] = {}
+        """Directories that were just reported, each with the time until which it may still get a watch."""
+        self._not_recursive_until_s = -math.inf
+
+    def start(self) -> None:
+        self._vfs.on_recall = self._recalled
+        self._task = asyncio.create_task(self._run(), name="inotify")
+
+    async def close(self) -> None:
+        self._vfs.on_recall = None
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+        await self._helper.stop()
+
+    def _recalled(self, recall: Recall) -> None:
+        self._recalls.append((self._loop.time(), recall))
+        self._was_recalled.set()
+
+    def _forget_recalls(self, before_s: float) -> None:
+        while self._recalls and self._recalls[0][0] < before_s:
+            self._recalls.popleft()
+
+    def _is_watched(self, ino: InodeId) -> bool:
+        watched = self._watches.of(self._device)
+        if ino in watched or (ino == self._root and fuse.ROOT_ID in watched):  # its number until the first GETATTR
+            return True
+        return ino in self._new_directories and self._kernel.knows(ino)
+
+    def _watched_directories(self) -> list[InodeId]:
+        """Return the watched directories, and those of the watched files."""
+        found: set[InodeId] = set()
+        for ino in self._watches.of(self._device):
+            if ino in (self._root, fuse.ROOT_ID):
+                found.add(self._root)
+            elif self._kernel.attributes.is_directory(ino):
+                found.add(ino)
+            else:
+                found.update(directory for directory, _ in self._kernel.names.of(ino))
+        return sorted(found)
+
+    async def _run(self) -> None:
+        backoff, last_failure = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S), ""
+        while True:
+            try:
+                if not self._watches.of(self._device):
+                    await self._until_watched()
+                await self._follow_once()
+            except Exception as error:  # the mount goes on without events
+                if last_failure != (last_failure := repr(error)):
+                    line = event("inotify events are delayed", mountpoint=self._mountpoint, reason=error)
+                    log.warning(line, exc_info=not isinstance(error, DfsError))
+                await self._helper.stop()
+                await asyncio.sleep(backoff.next_s())
+            else:
+                backoff = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S)
+
+    # Without a watcher.
+
+    async def _until_watched(self) -> None:
+        """Scan for a watch, after a recall and at intervals.
+
+        Adding one checks the inode's permissions. So none can appear once the kernel's attributes have expired, unless
+        a request arrives. And the mount then has a lease on the inode, which its next change recalls.
+        """
+        await self._helper.stop()
+        self._position = ""
+        for kept in (self._missed, self._unclosed, self._reported, self._new_directories):
+            kept.clear()
+        self._replay.forget_local(math.inf)
+        if self._responder.is_read_only is None and self._responder.pid is None:
+            self._binding.interceptor = None
+        watches, request, used_s, interval_s = self._watches, -1, 0.0, _BUSY_SCAN_S
+        while not watches.of(self._device):
+            self._forget_recalls(watches.scanned_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(interval_s):
+                    await self._was_recalled.wait()
+            now_s, interval_s = self._loop.time(), _QUIET_SCAN_S
+            if request != (request := self._binding.last_request):
+                used_s, interval_s = now_s, _BUSY_SCAN_S
+            if watches.scanned_s > used_s + CACHE_S:
+                self._recalls.clear()
+            if self._recalls:
+                await asyncio.sleep(watches.scanned_s + _BUSY_SCAN_S - now_s)
+                await watches.refresh(now_s, Share.CHANGED)
+            elif watches.scanned_s <= used_s + CACHE_S and not watches.wait_s(Share.ROUTINE):
+                await watches.refresh(now_s - interval_s / 2, Share.ROUTINE)  # the process's other mounts scan too
+            if not self._recalls or self._recalls[-1][0] < watches.scanned_s:
+                self._was_recalled.clear()
+
+    # With a watcher.
+
+    async def _follow_once(self) -> None:
+        self._binding.interceptor = self._responder
+        await self._catch_up()
+        await self._helper.release()
+        now_s = self._loop.time()
+        asked = list(islice((ino for ino, due_s in self._unclosed.items() if due_s <= now_s), ASKED_MAX))
+        page = await self._ask(ReadChanges(self._root, self._position, asked))
+        now_s, since_ns = self._loop.time(), self._until_ns - int(_SKEW_S * 1e9)
+        if page.is_gap:
+            await self._watches.refresh(now_s, Share.WATCHED)
+            if self._position:
+                self._miss(self._watched_directories(), since_ns)
+            else:
+                self._miss_recalled(page.until_ns, now_s)
+        else:
+            for ino in asked:
+                del self._unclosed[ino]
+            self._unclosed |= dict.fromkeys(page.unclosed, now_s)
+            self._replay.forget_local(now_s - page.oldest_s - _SKEW_S)
+            self._forget_recalls(now_s - page.oldest_s - _SKEW_S)
+        self._position, self._until_ns = page.position, page.until_ns or self._until_ns
+        try:
+            if any(self._kernel.knows(ino) and not self._is_watched(ino) for ino in _inodes_in(page.changes)):
+                await self._watches.refresh(now_s - page.newest_s, Share.WATCHED)
+            self._miss(await self._replay_all(page, now_s - page.oldest_s), since_ns)
+        except DfsError:
+            self._miss(filter(self._is_watched, page.paths), since_ns)
+            raise
+        if not self._watches.wait_s(Share.ROUTINE) and not page.changes:
+            await self._helper.release()
+            await self._watches.refresh(now_s - _WATCHED_SCAN_S, Share.ROUTINE)
+
+    async def _ask(self, request: ReadChanges | ScanChanges) -> Changes:
+        answer = await self._session.ask(request, patient=True)
+        assert isinstance(answer, Changes)
+        return answer
+
+    async def _replay_all(self, page: Changes, changed_s: float) -> set[InodeId]:
+        """Replay a page, and return the directories in which that has failed."""
+        missed: set[InodeId] = set()
+        now_s = self._loop.time()
+        self._new_directories = {ino: until_s for ino, until_s in self._new_directories.items() if until_s > now_s}
+        for change in page.changes:
+            directories = [place.directory for place in (change.old, change.new) if place and place.directory]
+            for directory in directories:
+                await self._until_new_watch(directory)
+            if not any(map(self._is_watched, (change.ino, *directories))):
+                continue
+            try:
+                is_done = await self._replay.run(change, page.paths, changed_s)
+            except Missed:
+                missed.update(directories)
+            else:
+                self._remember(change, is_done=is_done)
+        return missed
+
+    async def _until_new_watch(self, directory: InodeId) -> None:
+        """Give a recursive watcher the time to watch a new directory, which it would have had after a local mkdir."""
+        until_s = self._new_directories.get(directory)
+        if until_s is None or self._loop.time() < self._not_recursive_until_s:
+            return
+        try:
+            async with asyncio.timeout_at(max(until_s, self._loop.time() + _NEW_WATCH_S / 5)):
+                while directory not in self._watches.of(self._device):
+                    await asyncio.sleep(_NEW_WATCH_POLL_S)
+                    if self._kernel.knows(directory):
+                        await self._watches.refresh(self._loop.time(), Share.WATCHED)
+        except TimeoutError:
+            self._not_recursive_until_s = self._loop.time() + _NOT_RECURSIVE_S
+
+    def _remember(self, change: Change, *, is_done: bool) -> None:
+        old, new, now_s = change.old, change.new, self._loop.time()
+        if old is not None:
+            self._reported.pop((old.directory, old.name), None)
+        if new is None:
+            return
+        self._reported[new.directory, new.name] = change.type
+        if len(self._reported) > _REMEMBERED_MAX:
+            self._reported.popitem(last=False)
+        if change.type is FileType.DIRECTORY and change.action in (Action.CREATED, Action.MOVED):
+            self._new_directories[change.ino] = now_s + _NEW_WATCH_S
+        if change.writing is Writing.WHOLE and is_done:
+            self._unclosed.pop(change.ino, None)
+        elif (change.writing is Writing.OPEN or not is_done) and len(self._unclosed) < _REMEMBERED_MAX:
+            self._unclosed[change.ino] = now_s if is_done else now_s + _POSTPONED_S
+
+    # Catching up.
+
+    def _miss(self, directories: Iterable[InodeId], since_ns: int) -> None:
+        for directory in directories:
+            self._missed[directory] = min(since_ns, self._missed.get(directory, since_ns))
+
+    def _miss_recalled(self, now_ns: int, now_s: float) -> None:
+        """Catch up where other clients have been since the last scan that found no watch."""
+        watched = set(self._watched_directories())
+        for recalled_s, recall in self._recalls:
+            inodes = (*recall.inodes, *recall.contents, *recall.directories)
+            names = (*recall.names, *(name for ino in inodes for name in self._kernel.names.of(ino)))
+            directories = watched.intersection((*inodes, *(directory for directory, _ in names)))
+            self._miss(directories, now_ns - int((now_s - recalled_s) * 1e9) - _RECALL_DELAY_NS)
+
+    async def _catch_up(self) -> None:
+        known: dict[InodeId, dict[bytes, FileType]] = {directory: {} for directory in self._missed}
+        if not known:
+            return
+        recalled = {name: FileType.FILE for _, recall in self._recalls for name in recall.names}
+        for (directory, name), kind in (recalled | self._reported).items():
+            if directory in known:
+                known[directory][name] = kind
+        for directory, names in known.items():
+            await self._scan(ScanChanges(self._root, directory, self._missed[directory]), names)
+            del self._missed[directory]
+
+    async def _scan(self, request: ScanChanges, known: dict[bytes, FileType]) -> None:
+        """Report a directory's recent entries, and those `known` or cached names that are gone."""
+        directory = request.directory
+        for (_, name), ino in self._kernel.names.cached(directory):
+            known[name] = FileType.DIRECTORY if self._kernel.attributes.is_directory(ino) else FileType.FILE
+        page = await self._scan_once(request)
+        if page.has_changed:
+            names = list(known)
+            for at in range(0, len(names), ASKED_MAX):
+                gone = await self._scan_once(replace(request, known=names[at : at + ASKED_MAX]))
+                typed = [replace(one, type=known[one.old.name]) for one in gone.changes if one.old is not None]
+                await self._replay_all(replace(gone, changes=typed), -math.inf)
+            with suppress(Missed):
+                await self._replay.touch_directory(directory, page.paths)
+            page = await self._scan_once(request)
+        while True:
+            await self._replay_all(page, -math.inf)
+            if not page.after:
+                return
+            page = await self._scan_once(replace(request, after=page.after))
+
+    async def _scan_once(self, request: ScanChanges) -> Changes:
+        await self._helper.release()  # the cluster may be away for long
+        return await self._ask(request)
+
+
+def _inodes_in(changes: Iterable[Change]) -> Iterator[InodeId]:
+    """Yield the inodes whose watches the changes concern."""
+    for change in changes:
+        yield change.ino
+        yield from (place.directory for place in (change.old, change.new) if place is not None)

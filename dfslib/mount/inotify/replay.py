@@ -1,0 +1,327 @@
+"""Chooses the helper's calls for another client's change.
+
+A creation, move or deletion needs a name for which the kernel holds no real dentry. An unused one is dropped first.
+One that is in use stays, because dropping it would detach mounts and make getcwd(2) fail. Its inode is touched instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import itertools
+import math
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from dfslib.errors import AccessDenied, NotADirectory, NotFound, Stale
+from dfslib.model import Attr, FileType, InodeId
+from dfslib.mount.inotify.calls import HIDDEN
+from dfslib.mount.inotify.helper import Helper
+from dfslib.mount.inotify.processes import names_in_use
+from dfslib.mount.inotify.responder import Responder, Script
+from dfslib.mount.vfs import VFS
+from dfslib.vfs.cache.dentries import Name
+from dfslib.vfs.filesystem import KERNEL_PID, Caller
+from dfslib.wire import session as wire
+from dfslib.wire.changes import Action, Change, Place, Writing
+
+_ITSELF: Final = Caller(0, 0, KERNEL_PID)
+_ATTEMPTS: Final = 4
+_CLOSE_WAIT_S: Final = 0.01
+"""The wait between attempts for a file that a local program has open, usually to read it once."""
+_USES_S: Final = 0.1
+"""How long the list of names in use is good for files, which only a mount can use unnoticed."""
+_TRACKED_S: Final = 4.0
+"""`Dentries` knows every dentry that was looked up this recently, even if it has expired."""
+_LOCAL_MAX: Final = 1 << 16
+_GONE: Final = (AccessDenied, NotADirectory, NotFound, Stale)
+
+
+class Missed(Exception):
+    """A change could not be replayed, as when its directory has been moved since."""
+
+
+class Replay:
+    """Replays one change at a time. Its methods raise Missed, and DfsError if the helper or the cluster fails."""
+
+    def __init__(
+        self, vfs: VFS, responder: Responder, helper: Helper, device: str, is_watched: Callable[[InodeId], bool]
+    ) -> None:
+        self._vfs = vfs
+        self._session, self._kernel, self._files, self._directories = vfs.caches
+        self._responder = responder
+        self._helper = helper
+        self._device = device
+        self._is_watched = is_watched
+        self._loop = asyncio.get_running_loop()
+        self._local: OrderedDict[Name, float] = OrderedDict()
+        """The names that programs here have changed, and when, oldest first."""
+        self._in_use: tuple[float, set[bytes]] = -math.inf, set()
+        self._hidden_names = (b"%d" % number for number in itertools.count())
+        self._paths: Mapping[InodeId, bytes] = {}
+        self._changed_s = -math.inf
+        self._dropped: set[Name] = set()
+        """The dentries that were dropped for the current change."""
+        responder.on_local_change = self._note_local
+
+    def _note_local(self, name: Name) -> None:
+        self._local.pop(name, None)
+        self._local[name] = self._loop.time()
+        if len(self._local) > _LOCAL_MAX:
+            self._local.popitem(last=False)
+
+    def forget_local(self, before_s: float) -> None:
+        """Forget the local changes that precede all remote ones that are still to be replayed."""
+        while self._local and next(iter(self._local.values())) < before_s:
+            self._local.popitem(last=False)
+
+    async def run(self, change: Change, paths: Mapping[InodeId, bytes], changed_s: float) -> bool:
+        """Raise the events for a change that was made at or after `changed_s`.
+
+        Return False if its IN_CLOSE_WRITE has to wait, because a program here uses the file.
+        """
+        self._paths, self._changed_s = paths, changed_s
+        self._dropped.clear()
+        action, new = change.action, change.new
+        if action is Action.GONE:
+            await self._delete_inode(change)
+            return True
+        if action is Action.MOVED:
+            await self._move_inode(change)
+        if action in (Action.CREATED, Action.MOVED, Action.DELETED) and await self._change_names(change):
+            return True
+        if new is None or not (self._is_watched(new.directory) or self._is_watched(change.ino)):
+            return True
+        if action is Action.MOVED:  # the new name is in use
+            await self._change_names(replace(change, new=None))
+        return await self._touch(change, new)
+
+    # Names.
+
+    async def _change_names(self, change: Change) -> bool:
+        """Replay a creation, move or deletion with a placeholder. Return False if the new name is in use."""
+        for attempt in range(1, _ATTEMPTS + 1):
+            old = await self._unless_reused(change.old, None)
+            new = await self._unless_reused(change.new, change.ino)
+            if old is None and new is None:
+                return True
+            if held := [place for place in (old, new) if place is not None and self._held(place)]:
+                in_use = [place for place in held if not await self._drop(place)]
+                if in_use and attempt < _ATTEMPTS - 1 and change.type is FileType.FILE:
+                    await asyncio.sleep(_CLOSE_WAIT_S)
+                    continue
+                if new in in_use:
+                    return False
+                if old in in_use:
+                    change = replace(change, old=None)
+                if any(_name(place) in self._local for place in held):  # the drop has waited for their lock
+                    old = await self._unless_reused(change.old, None)
+                    new = await self._unless_reused(change.new, change.ino)
+                elif in_use:
+                    old = None
+                if old is None and new is None:
+                    return True
+            places = [place for place in (old, new) if place is not None]
+            if not (code := await self._call_for_names(change, old, new)):
+                if new is not None and change.type is FileType.DIRECTORY and _name(new) in self._dropped:
+                    await self._look_up_again(change.ino, new)
+                return True
+            await self._recover(code, places)
+        if change.new is not None and self._held(change.new):
+            return False
+        raise Missed
+
+    async def _call_for_names(self, change: Change, old: Place | None, new: Place | None) -> int:
+        places = {_name(place): place for place in (old, new) if place is not None}
+        local = {name: self._local.get(name) for name in places}
+
+        def is_free(name: Name) -> bool:
+            return name not in places or (self._local.get(name) == local[name] and not self._held(places[name]))
+
+        if code := await self._enter(*places.values()):
+            return code
+        placeholder, is_directory = self._responder.placeholder(change.type), change.type is FileType.DIRECTORY
+        source, target = (self._hidden_name() if place is None else _name(place) for place in (old, new))
+        if change.action is Action.MOVED:
+            script = Script({source: placeholder, target: None}, is_free)
+            return await self._call(script, "rename", source, target)
+        if change.action is Action.DELETED:
+            return await self._call(
+                Script({source: placeholder}, is_free), "rmdir" if is_directory else "unlink", source
+            )
+        method = "mkdir" if is_directory else "create" if self._is_closed(change) else "mknod"
+        return await self._call(Script({target: None}, is_free, made=placeholder), method, target)
+
+    async def _unless_reused(self, place: Place | None, expected: InodeId | None) -> Place | None:
+        """Return the place if it is watched, unless a program here has left its name in another state."""
+        if place is None or not self._is_watched(place.directory) or await self._is_reused(place, expected):
+            return None
+        return place
+
+    async def _is_reused(self, place: Place, expected: InodeId | None) -> bool:
+        if _name(place) not in self._local:
+            return False
+        try:
+            answer = await self._session.call(wire.Lookup(*_name(place)))
+        except _GONE:
+            return expected is not None
+        assert isinstance(answer, wire.Attributes)
+        return answer.attr.ino != expected
+
+    def _held(self, place: Place, *, is_new: bool = True) -> InodeId | None:
+        """Return the inode of the real dentry that the kernel may hold. `is_new`: the change has made or freed it."""
+        name = _name(place)
+        if (ino := self._kernel.names.find_recent(*name)) is not None and self._kernel.knows(ino):
+            return ino
+        is_tracked = name in self._dropped or (is_new and self._loop.time() < self._changed_s + _TRACKED_S)
+        return place.current if not is_tracked and self._kernel.knows(place.current) else None
+
+    async def _drop(self, place: Place) -> bool:
+        """Make the kernel drop the name's dentry as after any remote change. Return False if it is in use."""
+        ino = self._held(place) or place.current
+        if await self._is_in_use(ino, place.name):
+            return False
+        self._vfs.recalled(wire.Recall(wire.Level.NONE, names=[_name(place)]))
+        await self._kernel.until_notified(place.directory)
+        self._dropped.add(_name(place))
+        return True
+
+    async def _is_in_use(self, ino: InodeId, name: bytes) -> bool:
+        if self._is_open(ino):
+            return True
+        now_s = self._loop.time()
+        if self._kernel.attributes.is_directory(ino) or now_s > self._in_use[0] + _USES_S:
+            self._in_use = now_s, await asyncio.to_thread(names_in_use, self._device)
+        return name in self._in_use[1] or self._is_open(ino)
+
+    def _is_open(self, ino: InodeId) -> bool:
+        return self._files.is_open(ino) or self._directories.have(ino)
+
+    async def _look_up_again(self, ino: InodeId, place: Place) -> None:
+        """Give a directory its dentry back, in case a program has entered it just before the drop."""
+        await self._helper.enter({ino: b"%b/%b" % (self._paths[place.directory], place.name)})
+
+    async def _recover(self, code: int, places: list[Place]) -> None:
+        """Remove the likely cause of a failed call: a dentry whose drop is pending, or an ACL that is not cached."""
+        for place in places:
+            await self._kernel.until_notified(place.directory)
+            if code == errno.EACCES or self._kernel.attributes.get(place.directory) is None:
+                await self._attributes(place.directory)
+
+    # Content and attributes.
+
+    async def _touch(self, change: Change, place: Place) -> bool:
+        """Raise IN_ATTRIB, or IN_MODIFY and perhaps IN_CLOSE_WRITE. Return False if the last has to wait."""
+        is_written = change.type is FileType.FILE and change.action is not Action.ATTRIBUTES
+        for _ in range(_ATTEMPTS):
+            if await self._is_reused(place, change.ino):
+                return True
+            closes = is_written and self._is_closed(change)
+            if (ino := self._held(place, is_new=False)) is None:
+                code = await self._touch_placeholder(change, place, is_written=is_written, closes=closes)
+            elif (attr := await self._attributes(ino)) is None or attr.type is not change.type:
+                return True  # a later change reports what has the name now
+            elif self._files.may_be_mapped(ino):  # new attributes could make the kernel write back its pages
+                return True
+            elif closes and attr.mode & 0o111:  # execve(2) would fail while the helper has it open for writing
+                await self._touch_real(place, attr, is_written=True, closes=False)
+                if not await self._drop(replace(place, current=ino)):
+                    return not self._is_open(ino)
+                continue
+            else:
+                closes = closes and self._files.attr_while_writable(ino) is None
+                code = await self._touch_real(place, attr, is_written=is_written, closes=closes)
+            if code in (0, errno.ENOENT, errno.EPERM):  # only its owner may touch a file
+                return True
+            await self._recover(code, [place])
+        raise Missed
+
+    def _is_closed(self, change: Change) -> bool:
+        """Return whether the file is whole. If a program here is writing it, its own close raises the event."""
+        return change.writing is Writing.WHOLE and self._files.attr_while_writable(change.ino) is None
+
+    async def _touch_placeholder(self, change: Change, place: Place, *, is_written: bool, closes: bool) -> int:
+        if await self._enter(place):
+            raise Missed
+        shown: dict[Name, Attr | None] = {_name(place): self._responder.placeholder(change.type)}
+        script = Script(shown, lambda _: self._held(place, is_new=False) is None)
+        return await self._helper.call(script, "touch", *_name(place), is_written, closes)
+
+    async def _touch_real(self, place: Place, attr: Attr, *, is_written: bool, closes: bool) -> int:
+        def current() -> Attr | None:
+            """Return what the kernel may take for the result of a chmod(2). It believes even an outdated size."""
+            if self._files.may_be_mapped(attr.ino):
+                return None
+            return self._vfs.find_attr(attr.ino) or (None if self._files.is_open(attr.ino) else attr)
+
+        if await self._enter(place):
+            raise Missed
+        return await self._helper.call(Script(real=current, may_look=True), "touch", *_name(place), is_written, closes)
+
+    async def touch_directory(self, directory: InodeId, paths: Mapping[InodeId, bytes]) -> None:
+        """Raise IN_ATTRIB for a directory whose entries have changed in unknown ways."""
+        self._paths = paths
+        if (attr := await self._attributes(directory)) is not None:
+            await self._touch_real(Place(directory, b"."), attr, is_written=False, closes=False)
+
+    async def _attributes(self, ino: InodeId) -> Attr | None:
+        """Return an inode's attributes once the kernel has dropped its old ones, or None if it is gone."""
+        await self._kernel.until_invalidated(ino)
+        with suppress(*_GONE):
+            return await self._vfs.getattr(_ITSELF, ino, None)
+        return None
+
+    # Watches on the inode itself. It gets a name in the hidden directory for a moment.
+
+    async def _delete_inode(self, change: Change) -> None:
+        """Raise IN_DELETE_SELF, which also ends the watches."""
+        ino, attr = change.ino, change.attr
+        if not self._is_watched(ino) or attr is None or change.old is None:
+            return
+        if await self._is_in_use(ino, change.old.name) if attr.is_dir else self._is_open(ino):
+            return
+        await self._kernel.until_notified()
+        await self._helper.enter({})
+        name = self._hidden_name()
+        script = Script(
+            {name: replace(attr, nlink=1)},
+            lambda _: self._kernel.knows(ino) and not self._is_open(ino) and not self._kernel.names.of(ino),
+        )
+        await self._call(script, "rmdir" if attr.is_dir else "unlink", name)
+
+    async def _move_inode(self, change: Change) -> None:
+        """Raise IN_MOVE_SELF for a file. A directory has only one dentry, which must stay where it is."""
+        ino = change.ino
+        if change.type is FileType.FILE and self._is_watched(ino) and (attr := await self._attributes(ino)):
+            await self._helper.enter({})
+            source, target = self._hidden_name(), self._hidden_name()
+            script = Script(
+                {source: attr, target: None},
+                lambda name: (
+                    name == target or (self._vfs.find_attr(ino) == attr and not self._files.may_be_mapped(ino))
+                ),
+            )
+            await self._call(script, "rename", source, target)
+            for name in (source, target):  # a failed lookup drops the dentry, which would keep the inode alive
+                await self._call(Script({name: None}, lambda _: True), "look_up", name)
+
+    # The helper.
+
+    def _hidden_name(self) -> Name:
+        return self._responder.hidden.ino, next(self._hidden_names)
+
+    async def _enter(self, *places: Place) -> int:
+        return await self._helper.enter({place.directory: self._paths[place.directory] for place in places})
+
+    async def _call(self, script: Script, method: str, *names: Name) -> int:
+        hidden = self._responder.hidden.ino
+        pairs = [(HIDDEN if directory == hidden else directory, name) for directory, name in names]
+        return await self._helper.call(script, method, *itertools.chain.from_iterable(pairs))
+
+
+def _name(place: Place) -> Name:
+    return place.directory, place.name
