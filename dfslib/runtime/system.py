@@ -139,3 +139,8 @@ CHANCE: Final[random.Random] = random.SystemRandom()
 DISK: Final[Disk] = SystemDisk()
 EXECUTOR: Final[Executor] = SystemExecutor()
 SYSTEM: Final = Ports(CLOCK, Clock(time.time_ns, _since_boot_s), CHANCE, DISK, EXECUTOR)
+
+
+def cpu_time_ns(pid: int) -> int:
+    """Return the CPU time that a process has used, on Linux. Raises OSError if there is no such process."""
+    return time.clock_gettime_ns(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) returns

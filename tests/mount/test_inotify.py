@@ -218,6 +218,9 @@ def test_name_that_was_looked_up_first_is_still_reported(watcher, mount, here, d
         assert (here / "file").read_bytes() == b"one"
         assert (here / "folder").is_dir()
     assert watcher.take(dfs, top) == [*uploaded("file"), "CREATE folder/"]
+    (here / "folder/below").mkdir()
+    (here / "folder/link").hardlink_to(here / "file")
+    assert dfs.read_bytes(f"{top}/folder/link") == b"one"
 
 
 def test_reused_name_is_left_alone(watcher, mount, here, dfs, top):

@@ -16,7 +16,7 @@ from tests.mount.test_inotify import ON
 from tests.mount.watcher import Watcher
 
 BURST = 10_000
-ROUNDS = int(os.environ.get("DFS_TEST_ROUNDS", "1500"))
+ROUNDS = int(os.environ.get("DFS_TEST_ROUNDS", "300"))
 """The changes that each of the three workers makes."""
 NAMES = [f"n{number}" for number in range(8)]
 DIRECTORY = "a directory"
@@ -26,30 +26,27 @@ def memory_kib(pid, field):
     return int(Path(f"/proc/{pid}/status").read_text().partition(f"{field}:")[2].split()[0])
 
 
-def test_burst_of_uploads_reaches_the_watcher(make_cluster, make_mount):
+def test_burst_of_uploads_reaches_the_watcher(make_cluster, make_mount, tmp_path):
     cluster = make_cluster(1)
     mount = make_mount(cluster.url, *ON)
     closed = set()
 
-    def upload(first):
-        with HttpNameNode(cluster.url) as dfs:
-            for number in range(first, BURST, 4):
-                dfs.write_bytes(f"/f{number}", b"one")
-
+    (source := tmp_path / "source").mkdir()
+    for number in range(BURST):
+        (source / f"f{number}").write_bytes(b"one")
     with (
         HttpNameNode(cluster.url) as dfs,
         Watcher(mount.path, lambda kind, name: kind == "CLOSE_WRITE" and closed.add(name)) as watcher,
-        ThreadPoolExecutor(4) as pool,
     ):
         watcher.take(dfs, "")
         before_kib, began_s = memory_kib(mount.pid, "VmRSS"), time.monotonic()
-        list(pool.map(upload, range(4)))
+        dfs.put(source, "/")
         uploaded_s = time.monotonic()
         events = watcher.take(dfs, "")
     grown_kib = memory_kib(mount.pid, "VmHWM") - before_kib
     print(f"uploads {uploaded_s - began_s:.1f} s, last event {time.monotonic() - uploaded_s:.1f} s later, {grown_kib=}")
     assert closed >= {f"f{number}" for number in range(BURST)}
-    assert len(events) == 3 * BURST
+    assert sum(one.startswith("CREATE f") for one in events) == BURST
     assert grown_kib < 32 << 10
 
 

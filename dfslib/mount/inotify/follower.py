@@ -16,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
+from random import Random
 from typing import Final
 
 from msgspec.structs import replace
@@ -62,7 +63,9 @@ _RETRY_MOST_S: Final = 10.0
 class Follower:
     """Raises the events of one mount, from `start` until `close`."""
 
-    def __init__(self, vfs: VFS, binding: LinuxBinding, mountpoint: Path, root: InodeId, watches: Watches) -> None:
+    def __init__(
+        self, vfs: VFS, binding: LinuxBinding, mountpoint: Path, root: InodeId, watches: Watches, chance: Random
+    ) -> None:
         assert binding.own_device is not None
         self._vfs = vfs
         self._session, self._kernel = vfs.caches.session, vfs.caches.kernel
@@ -72,7 +75,7 @@ class Follower:
         self._root = root
         self._watches = watches
         self._loop = asyncio.get_running_loop()
-        self._responder = Responder(vfs, root, binding.shown)
+        self._responder = Responder(vfs, root, binding.shown, chance)
         self._helper = Helper(self._responder, mountpoint, self._device)
         self._replay = Replay(vfs, self._responder, self._helper, self._device, self._is_watched)
         self._task: asyncio.Task[None] | None = None
@@ -87,7 +90,7 @@ class Follower:
         self._unclosed: dict[InodeId, float] = {}
         """The files whose IN_CLOSE_WRITE is due, each with the time from which to ask for it."""
         self._reported: OrderedDict[Name, FileType] = OrderedDict()
-        """Names that watchers have been given, and may have to be told the end of."""
+        """Names that watchers have been given, whose deletion in a gap must be reported."""
         self._new_directories: dict[InodeId, float] = {}
         """Directories that were just reported, each with the time until which it may still get a watch."""
         self._not_recursive_until_s = -math.inf
@@ -143,7 +146,7 @@ class Follower:
                 await self._helper.stop()
                 await asyncio.sleep(backoff.next_s())
             else:
-                backoff = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S)
+                backoff, last_failure = Backoff(_RETRY_FIRST_S, _RETRY_MOST_S), ""
 
     # Without a watcher.
 
@@ -209,8 +212,7 @@ class Follower:
         except DfsError:
             self._miss(filter(self._is_watched, page.paths), since_ns)
             raise
-        if not self._watches.wait_s(Share.ROUTINE) and not page.changes:
-            await self._helper.release()
+        if not self._watches.wait_s(Share.ROUTINE):
             await self._watches.refresh(now_s - _WATCHED_SCAN_S, Share.ROUTINE)
 
     async def _ask(self, request: ReadChanges | ScanChanges) -> Changes:

@@ -112,12 +112,12 @@ class Helper:
 
     async def stop(self) -> None:
         """End the process. One that is stuck on a kernel lock stays known, and all its requests are refused."""
-        if self._process is None:
+        if (process := self._process) is None:
             return
         self._kill()
         with suppress(TimeoutError):
             async with asyncio.timeout(_EXIT_S):
-                while self._process.poll() is None:  # noqa: ASYNC110
+                while process.poll() is None:  # noqa: ASYNC110
                     await asyncio.sleep(_EXIT_POLL_S)
                 self._process = self._responder.pid = None
 

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -28,7 +27,8 @@ _MINOR_BITS: Final = 20
 class WatchScanner:
     """Finds the inotify watches of all processes. It skips those that have not run since its last scan."""
 
-    def __init__(self) -> None:
+    def __init__(self, cpu_time_ns: Callable[[int], int]) -> None:
+        self._cpu_time_ns = cpu_time_ns
         self._known: dict[int, tuple[int, Watched]] = {}
         """The CPU time of each process, and its watches after that."""
 
@@ -37,7 +37,7 @@ class WatchScanner:
         found: Watched = {}
         for pid in _process_ids():
             try:
-                used_ns = time.clock_gettime_ns(~pid << 3 | 2)  # as clock_getcpuclockid(3) computes it
+                used_ns = self._cpu_time_ns(pid)
             except OSError:
                 continue
             known = before.get(pid)

@@ -223,17 +223,19 @@ class Replay:
             closes = is_written and self._is_closed(change)
             if (ino := self._held(place, is_new=False)) is None:
                 code = await self._touch_placeholder(change, place, is_written=is_written, closes=closes)
-            elif (attr := await self._attributes(ino)) is None or attr.type is not change.type:
+            elif ino not in (change.ino, place.current):
                 return True  # a later change reports what has the name now
-            elif self._files.may_be_mapped(ino):  # new attributes could make the kernel write back its pages
-                return True
-            elif closes and attr.mode & 0o111:  # execve(2) would fail while the helper has it open for writing
+            elif (attr := await self._attributes(ino)) is None or self._files.may_be_mapped(ino):
+                return True  # new attributes could make the kernel write back mapped pages
+            elif (
+                closes and attr.type is FileType.FILE and attr.mode & 0o111
+            ):  # execve(2) would fail while the helper has it open for writing
                 await self._touch_real(place, attr, is_written=True, closes=False)
                 if not await self._drop(replace(place, current=ino)):
                     return not self._is_open(ino)
                 continue
             else:
-                closes = closes and self._files.attr_while_writable(ino) is None
+                closes = closes and attr.type is FileType.FILE and self._files.attr_while_writable(ino) is None
                 code = await self._touch_real(place, attr, is_written=is_written, closes=closes)
             if code in (0, errno.ENOENT, errno.EPERM):  # only its owner may touch a file
                 return True

@@ -12,9 +12,9 @@ from __future__ import annotations
 import errno
 import itertools
 import os
-import secrets
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from random import Random
 from typing import Final
 
 from dfslib.model import FLUSH_XATTR, Attr, FileType, InodeId
@@ -65,7 +65,7 @@ class Script:
 class Responder:
     """Implements `linux_binding.Interceptor`. `shown` maps attributes to those that the kernel gets."""
 
-    def __init__(self, vfs: VFS, root: InodeId, shown: Callable[[Attr], Attr]) -> None:
+    def __init__(self, vfs: VFS, root: InodeId, shown: Callable[[Attr], Attr], chance: Random) -> None:
         self._vfs = vfs
         self._root = root
         self._shown = shown
@@ -75,7 +75,7 @@ class Responder:
         self.script = Script()
         self.hidden: Final = self.placeholder(FileType.DIRECTORY)
         """The other side of moves that have only one, and the place for inodes without a name."""
-        self.hidden_name: Final = b".dfs-events-" + secrets.token_hex(16).encode()
+        self.hidden_name: Final = b".dfs-events-" + chance.randbytes(16).hex().encode()
         self.is_read_only: Callable[[], bool] | None = None
         """Set once the superblock is writable for the helper's sake. Other processes' changes are then refused here."""
         self.on_local_change: Callable[[Name], None] = lambda _: None

@@ -6,6 +6,7 @@ import asyncio
 import enum
 import math
 import time
+from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -28,8 +29,8 @@ class Share(enum.Enum):
 
 
 class Watches:
-    def __init__(self) -> None:
-        self._scanner = WatchScanner()
+    def __init__(self, cpu_time_ns: Callable[[int], int]) -> None:
+        self._scanner = WatchScanner(cpu_time_ns)
         self._found: Watched = {}
         self.scanned_s = -math.inf
         """The event loop time at which the last finished scan began."""

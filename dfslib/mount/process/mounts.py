@@ -25,7 +25,7 @@ from dfslib.model import FIRST_SNAPSHOT_INODE, FLUSH_XATTR, ROOT, FileType, Inod
 from dfslib.mount.exports.tree import TreeWithExports
 from dfslib.mount.fuse.abort_watchdog import AbortWatchdog
 from dfslib.mount.fuse.linux_binding import LinuxBinding
-from dfslib.mount.fuse.mount_options import MS_NOATIME, flags_of, for_fusermount
+from dfslib.mount.fuse.mount_options import MS_NOATIME, MS_RDONLY, flags_of, for_fusermount
 from dfslib.mount.fuse.mounting import MountOptions, vacated
 from dfslib.mount.fuse.requests import Owners
 from dfslib.mount.inotify.follower import Follower
@@ -34,7 +34,7 @@ from dfslib.mount.process.watchdog import Watchdog
 from dfslib.mount.vfs import VFS, SharedResources
 from dfslib.runtime.logs import event
 from dfslib.runtime.shown_token import TokenSource
-from dfslib.runtime.system import SYSTEM
+from dfslib.runtime.system import SYSTEM, cpu_time_ns
 from dfslib.vfs.cache.dentries import NAMES_MIN
 from dfslib.vfs.cache.inodes import DEFAULT_NAMES
 from dfslib.vfs.filesystem import KERNEL_PID, Caller, FileSystem
@@ -112,7 +112,7 @@ class Mounts:
         self.resources: Final = SharedResources.create(cache_bytes)
         self.session_watchdog: Final = Watchdog()
         self.abort_watchdog: Final = AbortWatchdog()
-        self.watches: Final = Watches()
+        self.watches: Final = Watches(cpu_time_ns)
         self.running: Final[set[Mount]] = set()
 
     async def __aenter__(self) -> Self:
@@ -343,9 +343,10 @@ class Mount:
         self._binding = binding = LinuxBinding(tree, settings.mountpoint, options, owners, SYSTEM)
 
         def ready() -> None:
-            has_changes = root < FIRST_SNAPSHOT_INODE  # snapshots have none, and the namenode sees none of an export's
-            if settings.inotify and has_changes and binding.own_device is not None and self._stopping is None:
-                self._follower = Follower(self._vfs, binding, settings.mountpoint, root, self._mounts.watches)
+            if _raises_events(settings, root) and binding.own_device is not None and self._stopping is None:
+                self._follower = Follower(
+                    self._vfs, binding, settings.mountpoint, root, self._mounts.watches, SYSTEM.chance
+                )
                 self._follower.start()
             self._ready.set()
 
@@ -354,6 +355,13 @@ class Mount:
         finally:
             if self._follower is not None:
                 await self._follower.close()
+
+
+def _raises_events(settings: MountSettings, root: InodeId) -> bool:
+    """Return whether a mount of the directory `root` raises inotify events for other clients' changes."""
+    if root >= FIRST_SNAPSHOT_INODE:  # snapshots have no changes, and the namenode sees none of an export's
+        return False
+    return settings.inotify and (os.geteuid() == 0 or not flags_of(settings.kernel_options) & MS_RDONLY)
 
 
 async def _until_any(*events: asyncio.Event) -> None:
