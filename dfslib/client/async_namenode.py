@@ -16,8 +16,8 @@ from dfslib.runtime.shown_token import TokenSource
 _ITERATORS: Final = frozenset({"read_many", "scandir", "walk"})
 _IN_THREADS: Final = frozenset(
     {
-        "add_user", "backup", "check_backup", "copy_tree", "copy_within", "cp", "download", "get", "import_s3",
-        "import_users", "put", "restore", "upload",
+        "add_user", "backup", "check_backup", "copy_tree", "copy_within", "cp", "download", "export_config", "get",
+        "import_config", "import_s3", "import_users", "put", "restore", "upload",
     }
 )  # fmt: skip
 """These methods do blocking local file I/O, and most start threads of their own."""

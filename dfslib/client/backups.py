@@ -9,7 +9,8 @@ import errno
 import hashlib
 import os
 import tempfile
-from typing import BinaryIO, Final
+from collections.abc import Callable
+from typing import BinaryIO, Final, TypeVar
 
 from dfslib.client import special_files
 from dfslib.client.bodies import LocalFile
@@ -29,25 +30,33 @@ from dfslib.client.transport import (
 from dfslib.runtime.system import DISK
 from dfslib.wire import messages, routes
 
+T = TypeVar("T")
+
 _PIECE_BYTES: Final = 1 << 20
 
 
 def save(transport: Transport, target: LocalFile, progress: Progress | None, *, force: bool) -> BackupInfo:
     """Download a new metadata backup to `target`. Implements `Administration.backup`."""
+    name = os.fspath(target) if isinstance(target, (str, os.PathLike)) else None
+    return save_privately(target, lambda file: _fetch(transport, file, name, progress), force=force)
+
+
+def save_privately(target: LocalFile, fetch: Callable[[BinaryIO], T], *, force: bool) -> T:
+    """Have `fetch` fill a file that only its owner can read, and put that at `target` once it is complete."""
     if not isinstance(target, (str, os.PathLike)):
-        return _save_to_stream(transport, target, progress)
+        return _save_to_stream(target, fetch)
     name = os.fspath(target)
     place = special_files.resolved(name)
     if special_files.is_special(place):
         with special_files.open_special(place, "wb") as special:
-            return _save_to_stream(transport, special, progress)
+            return _save_to_stream(special, fetch)
     with naming(name):
         _require_free(place, force)
     folder = os.path.dirname(place) or "."
     part = own_part(os.fsencode(folder))
     try:
         with naming(name), open(create_part(part), "w+b") as file:  # noqa: PTH123
-            found = _fetch(transport, file, name, progress)
+            found = fetch(file)
             file.flush()
             os.fsync(file.fileno())
             _require_free(place, force)
@@ -60,10 +69,10 @@ def save(transport: Transport, target: LocalFile, progress: Progress | None, *, 
     return found
 
 
-def _save_to_stream(transport: Transport, sink: BinaryIO, progress: Progress | None) -> BackupInfo:
-    """Write a backup to a stream. It is verified in a temporary file first, since a pipe cannot be rewound."""
+def _save_to_stream(sink: BinaryIO, fetch: Callable[[BinaryIO], T]) -> T:
+    """Write a download to a stream. It is verified in a temporary file first, since a pipe cannot be rewound."""
     with tempfile.TemporaryFile() as file:
-        found = _fetch(transport, file, None, progress)
+        found = fetch(file)
         file.seek(0)
         while piece := file.read(_PIECE_BYTES):
             write_all(sink, piece)

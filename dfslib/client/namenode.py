@@ -14,7 +14,7 @@ from typing import IO, TYPE_CHECKING, Any, ClassVar, Literal, Self, overload
 
 from dfslib.client import file_objects, remote_paths
 from dfslib.client.administration import Administration
-from dfslib.client.bodies import Body, Data, Sent
+from dfslib.client.bodies import Body, Data, LocalFile, Sent
 from dfslib.client.buckets import Buckets
 from dfslib.client.content import ContentChanged, RemoteContent
 from dfslib.client.copying import check_not_inside, copy_file, rename
@@ -23,7 +23,7 @@ from dfslib.client.offsite import OffsiteJobs
 from dfslib.client.operations import AttributeChange, Operations, WriteOptions
 from dfslib.client.parallel import Progress
 from dfslib.client.remote_paths import RemotePath
-from dfslib.client.results import FileInfo
+from dfslib.client.results import ConfigImport, FileInfo
 from dfslib.client.retrying import Timing
 from dfslib.client.snapshots import Snapshots
 from dfslib.client.special_files import Sink, write_all
@@ -113,6 +113,27 @@ class HttpNameNode(Administration, OffsiteJobs, Buckets, Snapshots, Users, Volum
         from dfslib.client.checking import Checker  # imported on demand, for a fast start
 
         return Checker(self.operations)
+
+    def export_config(self, file: LocalFile, snapshot: str | None = None, *, force: bool = False) -> None:
+        """Save the users, keys, buckets, quotas and all else that a copy of the files lacks, as JSON with secrets.
+
+        It describes the files as they are now, or in a `snapshot` of `/`. `file` is a binary file, or a path at which a
+        private file appears once it is complete. Raises FileExistsError if the path exists, unless `force`.
+        """
+        from dfslib.client.config_files import export
+
+        export(self.transport, file, snapshot, force=force)
+
+    def import_config(self, file: LocalFile, stage: str | None = None) -> ConfigImport:
+        """Add what the cluster lacks of a file from `export_config`. Repeating it is harmless.
+
+        The `stage` "before" only prepares an empty tree for the files. The default, "after", needs them in place.
+        Raises OSError(EINVAL) for a file that is not valid, and FileExistsError if a user's or group's name or id is
+        taken; nothing has changed then.
+        """
+        from dfslib.client.config_files import load
+
+        return load(self.transport, file, stage)
 
     def import_s3(
         self, url: str, buckets: str | Iterable[str] | Mapping[str, str] = (), *, access_key: str | None = None,

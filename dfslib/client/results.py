@@ -272,6 +272,17 @@ class BackupInfo(Result, frozen=True):
     newer: str = ""
 
 
+class ConfigImport(Result, frozen=True):
+    """How many entries of each section an import has applied, and those that it could not, with the reasons.
+
+    Entries that the cluster had already are in neither. `skipped` names at most 1000 of `skipped_count`.
+    """
+
+    applied: dict[str, int]
+    skipped: list[str]
+    skipped_count: int
+
+
 class ExportInfo(Result, frozen=True):
     """An export: a directory whose files are stored on another machine's local disk.
 

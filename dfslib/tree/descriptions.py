@@ -76,6 +76,12 @@ def _parse(data: bytes | None) -> _Stored | None:
         return None
 
 
+def is_described(txn: ReadTxn, attr: Attr) -> bool:
+    """Return whether an inode has a stored description that holds for its present content."""
+    stored = _parse(txn.get(keys.xattr(attr.ino, OBJECT)))
+    return stored is not None and (attr.is_dir or stored.is_of(attr))
+
+
 def describe(txn: ReadTxn, attr: Attr) -> Description:
     stored = _parse(txn.get(keys.xattr(attr.ino, OBJECT)))
     if stored is not None and (attr.is_dir or stored.is_of(attr)):

@@ -295,6 +295,30 @@ def delete_group(txn: Txn, group: GroupRecord) -> None:
 # Numbers
 
 
+def scan_uids(txn: ReadTxn) -> Iterator[tuple[int, str]]:
+    """Yield every uid that a user has or had, with that user's name."""
+    return ((keys.state_id(key), _decode_uid(data).name) for key, data in txn.scan(keys.UIDS, prefix_end(keys.UIDS)))
+
+
+def scan_gids(txn: ReadTxn) -> Iterator[tuple[int, str]]:
+    """Yield every gid that is or was in use, with the result of `find_gid`."""
+    return ((keys.state_id(key), data.decode()) for key, data in txn.scan(keys.GIDS, prefix_end(keys.GIDS)))
+
+
+def reserve_uid(txn: Txn, uid: int, name: str) -> bool:
+    """Record that a removed user of another cluster had this uid, and return whether it was unused here."""
+    if is_unused := find_uid(txn, uid) is None:
+        txn.put(keys.uid(uid), records.encode(UidRecord(0, name)))
+    return is_unused
+
+
+def reserve_gid(txn: Txn, gid: int, name: str) -> bool:
+    """Like `reserve_uid`, for a group or a user's primary gid."""
+    if is_unused := find_gid(txn, gid) is None:
+        txn.put(keys.gid(gid), name.encode())
+    return is_unused
+
+
 def next_user_id(txn: Txn) -> int:
     """Allocate the id for a new user. The first is 1."""
     counters = _counters(txn)

@@ -117,6 +117,13 @@ def remove_xattr(txn: Txn, ino: InodeId, name: bytes, now_ns: int) -> Attr:
     return attr
 
 
+def set_replication(txn: Txn, attr: Attr, replication: int, now_ns: int) -> None:
+    """Set an inode's replication, which may be REPLICATION_DEFAULT. Raises NotPermitted."""
+    require_mutable(attr)
+    records.put_attr(txn, replace(attr, replication=replication, ctime_ns=now_ns))
+    _queue_replication_change(txn, attr)
+
+
 def _queue_replication_change(txn: Txn, attr: Attr) -> None:
     """Mark the file so that repair queues its blocks later. They may be too many for one transaction."""
     if attr.allocated:

@@ -16,6 +16,7 @@ import msgspec
 from dfslib.wire import balance, logins, messages, offsite, routes, schedules, snapshots, trees, users, volumes
 from dfslib.wire.bucket_config import BucketConfig
 from dfslib.wire.buckets import BucketBody, BucketDetailsBody, BucketsBody
+from dfslib.wire.config_file import ImportedBody
 from dfslib.wire.erasure import ErasureBody, ErasurePolicyBody
 from dfslib.wire.events import CONTENT_TYPE
 from dfslib.wire.group import GroupBody
@@ -125,6 +126,7 @@ PARAMETERS: Final = {
     "name": Parameter("text", "the name of the extended attribute, token or snapshot"),
     "namenode": Parameter("text", "a namenode's number in its group; to add one, with its address: `3@host:8180`"),
     "mount": Parameter("text", "a mount's name: host:/mount/point"),
+    "more": Parameter("flag", "more entries of `files` follow, so apply only those and what they need"),
     "node": Parameter("text", "a datanode's id, a prefix of at least 8 characters of it, or its URL"),
     "noreplace": Parameter("flag", "fail if the new name exists"),
     "offset": Parameter("number", "where the part starts in the upload, in bytes"),
@@ -139,6 +141,7 @@ PARAMETERS: Final = {
     "redirect": Parameter("flag", "`false`: return the URL with status 200 instead of redirecting"),
     "replace": Parameter("flag", "fail if the attribute does not exist"),
     "source": Parameter("path", "the directory from which the batch copies files"),
+    "stage": Parameter("text", "`before` the files are copied back, or by default `after` that"),
     "start": Parameter("number", "the offset to begin at"),
     "xattrs": Parameter("flag", "include extended attributes"),
     "replication": Parameter("text", "replicas of each block: a number, `all`, or `default`"),
@@ -574,6 +577,16 @@ ENDPOINTS: Final = (
         "Check a backup, and compare it with what the datanodes have",
         messages.BackupBody,
         body="a backup",
+    ),
+    Endpoint(Who.ADMIN, "GET", routes.CLUSTER_CONFIG, "Export the configuration", "application/json", ("snapshot",)),
+    Endpoint(
+        Who.ADMIN,
+        "POST",
+        routes.CLUSTER_CONFIG,
+        "Add what the cluster lacks of a configuration",
+        ImportedBody,
+        ("stage", "more"),
+        body="a configuration file",
     ),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_OPEN, "Open the namenode's local metadata", _CLUSTER, ("force",)),
     Endpoint(Who.ADMIN, "POST", routes.CLUSTER_RELEASE, "Resume deleting unused blocks after a restore", _CLUSTER),

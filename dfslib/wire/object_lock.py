@@ -12,7 +12,7 @@ from dfslib.model import RetentionMode
 NOT_ENABLED: Final = "the bucket does not have object lock: enable versioning, and then PutObjectLockConfiguration"
 _YEARS_MAX: Final = 100
 _DAYS_MAX: Final = 365 * _YEARS_MAX
-_DATE_MAX_US: Final = 253_402_300_800 * 10**6
+DATE_MAX_US: Final = 253_402_300_800 * 10**6
 """The end of the year 9999, which is the last that a date can name."""
 
 
@@ -42,7 +42,7 @@ class Retention(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A mode, and the date at which it ends in microseconds since the epoch."""
 
     mode: RetentionMode
-    until_us: Annotated[int, msgspec.Meta(ge=0, lt=_DATE_MAX_US)]
+    until_us: Annotated[int, msgspec.Meta(ge=0, lt=DATE_MAX_US)]
 
 
 class NewLock(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -11,6 +11,7 @@ from dfslib.namenode.access.reclaim_tokens import ReclaimTokens
 from dfslib.namenode.api.gateway_calls import GatewayCalls
 from dfslib.namenode.api.http import offsite
 from dfslib.namenode.api.http.buckets import BucketRoutes
+from dfslib.namenode.api.http.config_file import ConfigRoutes
 from dfslib.namenode.api.http.erasure import ErasureRoutes
 from dfslib.namenode.api.http.files.app import FileRoutes
 from dfslib.namenode.api.http.files.changes import ChangeRoutes
@@ -39,6 +40,7 @@ from dfslib.namenode.blocks.lost_files import LostFiles
 from dfslib.namenode.blocks.pack import Packer
 from dfslib.namenode.blocks.receive import Receiver
 from dfslib.namenode.blocks.reclaiming import ReclaimPolicy
+from dfslib.namenode.config_file.applying import Cluster
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.bodies import BodyStore
@@ -192,12 +194,22 @@ class Files:
         snapshots = SnapshotRoutes(engine, paths, service, meter.sizes, charges, settings["DFS_LOCK_MAX"])
         history = HistoryChangeRoutes(engine, paths, service, room.reap, charges, context.ports.clock)
         offsite_routes = offsite.OffsiteRoutes(store.engine, context.ports.clock)
+        erasure = ErasureRoutes(engine, paths, service, blocks)
+        for_imports = Cluster(
+            self.sessions.leased_among,
+            erasure.count_domains,
+            context.replication,
+            settings["DFS_LOCK_MAX"],
+            settings["DFS_ENCRYPTED_DISKS"],
+        )
+        config = ConfigRoutes(engine, service, paths, self.sessions, for_imports, settings, context.tasks, chance)
         self.routes: Final = [
             *FileRoutes(paths, downloads, changes).routes(),
             *TreeRoutes(paths, service, writer, packer, limits, lost, settings["DFS_BODY_TIMEOUT"]).routes(),
             *snapshots.routes(),
             *ScheduleRoutes(engine, paths, service, self.scheduler, undo, settings["DFS_LOCK_MAX"]).routes(),
-            *ErasureRoutes(engine, paths, service, blocks).routes(),
+            *erasure.routes(),
+            *config.routes(),
             *HistoryReadRoutes(engine, paths, room.reap, monotonic_s).routes(),
             *history.routes(),
             *VolumeRoutes(engine, service, paths, volumes, snapshots, history).routes(),

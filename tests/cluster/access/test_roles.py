@@ -133,6 +133,8 @@ admin  POST   /cluster/namenodes/add
 admin  POST   /cluster/namenodes/remove
 admin  POST   /cluster/namenodes/transfer
 admin  POST   /cluster/restore
+admin  GET    /cluster/config
+admin  POST   /cluster/config
 admin  GET    /cluster/backup
 admin  POST   /cluster/backup
 admin  POST   /cluster/backup/check

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from dfslib.errors import AccessDenied, MalformedPolicy
@@ -37,8 +37,15 @@ def bind(txn: ReadTxn, text: str, bucket: str, who: Principal, blocked: PublicAc
             keys[name] = key.id
         if user is None and key is None:
             raise MalformedPolicy(f"the principal {name!r:.100} is no user and no access key: create or import it")
+    return bound_to(statements, bucket, grantor_of(who), accounts, keys)
+
+
+def bound_to(
+    statements: Sequence[Statement], bucket: str, grantor: Grantor, accounts: dict[str, int], keys: dict[str, str]
+) -> BoundPolicy:
+    """Return the record for a policy whose names stand for these users and keys."""
     closed_to = sorted({account for one in statements for account in _closed_by(one, accounts)})
-    return BoundPolicy(bucket, grantor_of(who), accounts, keys, tuple(closed_to))
+    return BoundPolicy(bucket, grantor, accounts, keys, tuple(closed_to))
 
 
 def grantor_of(who: Principal) -> Grantor:

@@ -52,7 +52,7 @@ class ErasureRoutes:
         Params(query, allowed("GET", routes.ERASURE))
         with naming(path.target.text):
             ino = path.stat().ino
-        found, domains = self._blocks.erasure.last, self._count_domains()
+        found, domains = self._blocks.erasure.last, self.count_domains()
         body = ErasureBody(
             policies=self._engine.read(partial(self._policies, ino)),
             counted=self._engine.read(self._blocks.erasure.is_current),
@@ -81,7 +81,7 @@ class ErasureRoutes:
             None if text is None else parse_scheme(text.decode("utf-8", "replace")),
             params.number("after_s", 0, AFTER_MAX_S),
             params.flag("force"),
-            self._count_domains(),
+            self.count_domains(),
             self._blocks.context.replication,
         )
         with naming(path.target.text):
@@ -104,7 +104,7 @@ class ErasureRoutes:
             raise NotFound("another client has removed the directory or its policy meanwhile")
         return self._body(policy, path)
 
-    def _count_domains(self) -> int:
+    def count_domains(self) -> int:
         """Count the failure domains that can hold shards."""
         return len({member.domain for member in self._blocks.repair.members().values() if member.counts})
 

@@ -23,7 +23,7 @@ from dfslib.tree.operations.operation import Done, Query, unrestricted
 from dfslib.tree.operations.places import ByPath
 from dfslib.tree.transactions.engine import ReadTxn, Txn
 from dfslib.wire import objects as wire
-from dfslib.wire.bucket_config import AES256, BucketConfig, check_tags
+from dfslib.wire.bucket_config import AES256, BucketConfig, Versioning, check_tags
 
 _BYTES_MAX: Final = 512 << 10
 """For a bucket's whole configuration, which must fit into a frame."""
@@ -113,6 +113,18 @@ KINDS: Final = {
     "lifecycle": Kind(Setter.OWNER, _apply_lifecycle),
 }
 """By field name, in the order in which several are applied."""
+
+
+def check_config(config: BucketConfig) -> None:
+    """Raise InvalidArgument if no bucket could have this configuration. Its policy is not checked."""
+    for part in (*(config.cors or ()), config.object_lock, config.lifecycle and config.lifecycle.with_ids()):
+        if part is not None:
+            part.check()
+    check_tags(config.tags or {})
+    if config.encryption not in (None, AES256):
+        raise InvalidArgument(f"the encryption algorithm must be {AES256}")
+    if config.object_lock is not None and config.versioning is not Versioning.ENABLED:
+        raise InvalidArgument("object lock needs versioning to be enabled")
 
 
 def require_setter(who: Principal, bucket: Bucket, setter: Setter) -> None:

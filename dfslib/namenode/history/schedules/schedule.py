@@ -96,7 +96,7 @@ def take_due(txn: Txn, directory: InodeId, flushed: bytes, now_ns: int) -> list[
     Nothing happens unless the directory is still at the path `flushed`. A snapshot of an empty directory replaces no
     older one, and a locked one stays until a run after the end of its lock. Raises NoSpace if the table is full.
     """
-    schedule = _find(txn, directory)
+    schedule = find(txn, directory)
     if schedule is None or live_path(txn, schedule) != flushed:
         return []
     own = [one for one in table.read_all(txn) if one.root == directory]
@@ -131,7 +131,7 @@ class SetSchedule(Operation, frozen=True):
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         directory = snapshot_root(txn, self.inode)
-        old, path = _find(txn, directory.ino), path_of(txn, directory.ino) or b"/"
+        old, path = find(txn, directory.ino), path_of(txn, directory.ino) or b"/"
         series = dict(old.series) if old else {}
         for kind, kept in self.kept.items():
             series[kind] = replace(series.get(kind, Series(kept, now_ns)), kept=kept)
@@ -172,7 +172,7 @@ class SwitchAutomatic(Operation, frozen=True):
         return Done(None)
 
 
-def _find(txn: ReadTxn, directory: InodeId) -> Schedule | None:
+def find(txn: ReadTxn, directory: InodeId) -> Schedule | None:
     data = txn.get(keys.schedule(directory))
     return None if data is None else _decode(data)
 

@@ -32,12 +32,12 @@ from dfslib.wire.objects import Acl, Name
 
 ANYONE: Final = User(ID_MAX + 1, ID_MAX + 1)
 """A user whose ids no file or ACL has. `nobody` would not do, because some programs run and own files as that user."""
-_PRIVATE: Final = b"user.dfs.private"
+PRIVATE: Final = b"user.dfs.private"
 
 
 def is_publishable(txn: ReadTxn, attr: Attr) -> bool:
     """Return whether unsigned requests may read an object if its bucket is public."""
-    return may(ANYONE, attr, READ) and txn.get(keys.xattr(attr.ino, _PRIVATE)) is None
+    return may(ANYONE, attr, READ) and txn.get(keys.xattr(attr.ino, PRIVATE)) is None
 
 
 def is_public_object(txn: ReadTxn, name: Name, attr: Attr) -> bool:
@@ -74,11 +74,11 @@ def apply_acl(txn: Txn, target: RequestPath, location: Location, acl: Acl, now_n
     assert attr is not None
     attr = _set_public(txn, bucket, target, attr, acl, now_ns, is_written=is_written)
     if acl is Acl.PRIVATE and is_written and _is_open_to_users_only(txn, bucket):
-        unrestricted(txn).put(keys.xattr(attr.ino, _PRIVATE), b"")
+        unrestricted(txn).put(keys.xattr(attr.ino, PRIVATE), b"")
         return attr
     if acl is Acl.PUBLIC_READ:
-        if txn.get(keys.xattr(attr.ino, _PRIVATE)) is not None:
-            attr = remove_xattr(txn, attr.ino, _PRIVATE, now_ns)
+        if txn.get(keys.xattr(attr.ino, PRIVATE)) is not None:
+            attr = remove_xattr(txn, attr.ino, PRIVATE, now_ns)
         change = AttrChange(mode=attr.mode | stat.S_IROTH)
     else:
         directory = records.get_attr(txn, location.parent)
@@ -110,10 +110,10 @@ def _set_public(
 
 def apply_directory_acl(txn: Txn, attr: Attr, acl: Acl, now_ns: int) -> Attr:
     """Hide the key of a directory from unsigned requests, or show it again. Raises AccessDenied."""
-    is_private = txn.get(keys.xattr(attr.ino, _PRIVATE)) is not None
+    is_private = txn.get(keys.xattr(attr.ino, PRIVATE)) is not None
     if acl is Acl.PUBLIC_READ:
-        return remove_xattr(txn, attr.ino, _PRIVATE, now_ns) if is_private else attr
-    return attr if is_private else set_xattr(txn, attr.ino, _PRIVATE, b"", now_ns)
+        return remove_xattr(txn, attr.ino, PRIVATE, now_ns) if is_private else attr
+    return attr if is_private else set_xattr(txn, attr.ino, PRIVATE, b"", now_ns)
 
 
 def _is_open_to_users_only(txn: ReadTxn, bucket: Bucket) -> bool:

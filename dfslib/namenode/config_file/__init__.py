@@ -1,0 +1,1 @@
+"""Exports and imports the configuration file (wire/config_file.py)."""
