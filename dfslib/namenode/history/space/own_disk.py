@@ -126,7 +126,7 @@ class OwnDisk:
             count = await self._engine.transact(partial(_drop, batch, self._wall_ns()))
             self._due -= batch.total()
             log.warning(describe("versions deleted", count=count))
-        if counts or self._engine.read(freeing.has_work):
+        if self._engine.read(freeing.has_work) or counts:
             return
         if self._engine.read(_oldest) and (name := await self._engine.transact(partial(_remove, self._wall_ns()))):
             log.warning(describe("automatic snapshot deleted", name=name))
