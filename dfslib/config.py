@@ -677,6 +677,22 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         "file that holds the token, if `DFS_TOKEN` is unset; reread when the namenode rejects the token",
     ),
     Setting(
+        "DFS_RESTIC", _text, "restic", ("dfs.py",),
+        "the restic program for `dfs offsite`",
+    ),
+    Setting(
+        "DFS_OFFSITE_SECRETS", _path, "/etc/dfs/offsite", ("dfs.py",),
+        "the directory with the secrets of off-site jobs: `NAME.env` or `default.env`",
+    ),
+    Setting(
+        "DFS_OFFSITE_TIMEOUT", _seconds, "120", ("dfs.py",),
+        "seconds within which an off-site repository must first answer",
+    ),
+    Setting(
+        "DFS_OFFSITE_OPTIONS", _text, None, ("dfs.py",),
+        "mount options for `dfs offsite`, such as `cache=1G`",
+    ),
+    Setting(
         "DFS_FUSE_MINOR", _fuse_minor, None, ("dfs.py",),
         "for tests: a mount uses at most FUSE protocol 7.N and its flags, as on an older kernel; 31 is Linux 5.4",
     ),

@@ -110,6 +110,7 @@ COMMANDS: Final = (
     Listed("forget", "remove a datanode, gateway or volume agent that is gone"),
     Listed("evict", "end the session of a mount that others are waiting for"),
     Listed("node", "list, approve and revoke datanodes"),
+    Listed("offsite", "back up the whole cluster to a restic repository, and rebuild it from there"),
     Listed("config", "export or import the users, keys, buckets, quotas and other settings of the cluster"),
     Listed("backup", "save the cluster's metadata to a file"),
     Listed("restore", "restore an empty namenode's metadata from the datanodes or a backup"),

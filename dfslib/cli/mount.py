@@ -110,6 +110,7 @@ def parse_settings(args: argparse.Namespace) -> MountSettings:
         timeout_s=args.timeout,
         source=args.source,
         subdir=args.subdir,
+        live_inodes=args.live_inodes,
         local_folders=folders_of_mount(os.environ),
         token=None if args.data_dir is None else token_from_environment(os.environ, args.data_dir.absolute()),
         max_fuse_minor=_max_fuse_minor(),

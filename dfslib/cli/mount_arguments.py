@@ -57,6 +57,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--data-dir", type=local_path, help=argparse.SUPPRESS)
     parser.add_argument("--replace", nargs=3, help=argparse.SUPPRESS)
     parser.add_argument("--source", default="", help=argparse.SUPPRESS)
+    parser.add_argument("--live-inodes", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--subdir", default="/", help=argparse.SUPPRESS)
     parser.add_argument(
         "--binding",

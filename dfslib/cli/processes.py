@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from dfslib.runtime.parent_death import die_with_parent
+from dfslib.runtime.parent_death import die_with
 
 _KEPT_LINES: Final = 50
 _SHOWN_LINES: Final = 5
@@ -48,7 +48,7 @@ class Child:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             start_new_session=True,  # only the parent gets Ctrl-C, and stops the children in order
-            preexec_fn=partial(_die_with, os.getpid(), gracefully=cleans_up),
+            preexec_fn=partial(die_with, os.getpid(), gracefully=cleans_up),
         )
         self._reader = threading.Thread(target=self._forward_output, name=f"log of {name}", daemon=True)
         self._reader.start()
@@ -96,11 +96,3 @@ def labels(names: Sequence[str], coloured: bool) -> dict[str, str]:
         text = f"{name:<{longest}} |"
         found[name] = f"{_COLOURS[number % len(_COLOURS)]}{text}\033[0m" if coloured else text
     return found
-
-
-def _die_with(parent: int, *, gracefully: bool) -> None:
-    """Arrange for the child to die with its parent. Runs between fork and exec."""
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the handler inherited from the parent would swallow the signal
-    die_with_parent(gracefully=gracefully)
-    if os.getppid() != parent:  # the parent died before the call above
-        os._exit(1)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import os
 import signal
 import sys
 from typing import Final
@@ -21,3 +22,11 @@ def die_with_parent(*, gracefully: bool = False) -> None:
     """
     if _prctl is not None:
         _prctl(_PR_SET_PDEATHSIG, int(signal.SIGTERM if gracefully else signal.SIGKILL), 0, 0, 0)
+
+
+def die_with(parent: int, *, gracefully: bool) -> None:
+    """Arrange for a child to die with the process `parent`. Runs between fork and exec."""
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the handler inherited from the parent would swallow the signal
+    die_with_parent(gracefully=gracefully)
+    if os.getppid() != parent:  # the parent died before the call above
+        os._exit(1)

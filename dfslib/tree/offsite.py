@@ -71,7 +71,11 @@ def put_job(txn: Txn, job: OffsiteJob, now_ns: int) -> JobRecord:
             f"the job {job.name} backs up to {old.status.job.repository}: choose another name, or remove it first"
         )
     else:
-        record = replace(old, status=replace(old.status, job=job))
+        status = replace(old.status, job=job)
+        # Without a policy, no prune would clear an earlier failure. A new one may be meant to free a full repository.
+        if job.keep != old.status.job.keep and (job.keep is None or status.backup.failures):
+            status = replace(status, prune=TaskStatus())
+        record = replace(old, status=status)
     put_record(txn, record)
     return record
 

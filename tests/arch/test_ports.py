@@ -1,7 +1,7 @@
 """Time, chance, threads and disks are handed in.
 
 So a test gives others, and a simulated cluster its own. The command line and the synchronous
-client are free, and so is their token lookup, which a mount calls in a thread.
+client are free, and so are the off-site runner and their token lookup, which a mount calls in a thread.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 DFSLIB = Path(__file__).resolve().parents[2] / "dfslib"
-FREE = ("cli", "client", "runtime/shown_token.py", "runtime/logins.py", "runtime/docker_login.py")
+FREE = ("cli", "client", "offsite", "runtime/shown_token.py", "runtime/logins.py", "runtime/docker_login.py")
 SOURCES = {
     "time": {
         "clock_gettime",

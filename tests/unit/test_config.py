@@ -108,6 +108,10 @@ GOOD: dict[str, dict[str, Any]] = {
     "DFS_PROFILE": {"home": "home"},
     "DFS_TOKEN": {"dfs_0a1b2c3d_x-Y_z": "dfs_0a1b2c3d_x-Y_z"},
     "DFS_TOKEN_FILE": {"/run/secrets/dfs": Path("/run/secrets/dfs")},
+    "DFS_RESTIC": {"/opt/restic": "/opt/restic"},
+    "DFS_OFFSITE_SECRETS": {"/run/secrets": Path("/run/secrets")},
+    "DFS_OFFSITE_TIMEOUT": {"2m": 120},
+    "DFS_OFFSITE_OPTIONS": {"cache=1G": "cache=1G"},
     "DFS_FUSE_MINOR": {"31": 31, "47": 47},
 }  # fmt: skip
 
@@ -212,6 +216,10 @@ BAD: dict[str, list[str]] = {
     "DFS_PROFILE": [" "],
     "DFS_TOKEN": ["a b", "a\n", "a\r\nX: y", "\u0661", "a" * 5000],
     "DFS_TOKEN_FILE": ["a\0b"],
+    "DFS_RESTIC": [" "],
+    "DFS_OFFSITE_SECRETS": ["a\0b"],
+    "DFS_OFFSITE_TIMEOUT": ["soon"],
+    "DFS_OFFSITE_OPTIONS": [" "],
     "DFS_FUSE_MINOR": ["30", "7.31", "-31", "new"],
     "DFS_URL": [*URLS, "a:1,", ",a:1", "a:1 b:2", "a:1,ftp://b/"],
 }

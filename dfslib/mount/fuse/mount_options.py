@@ -12,6 +12,7 @@ MS_NOEXEC: Final = 8
 MS_SYNCHRONOUS: Final = 16
 MS_REMOUNT: Final = 32
 MS_DIRSYNC: Final = 128
+MS_NOSYMFOLLOW: Final = 256
 MS_NOATIME: Final = 1024
 MS_NODIRATIME: Final = 2048
 MS_RELATIME: Final = 1 << 21
@@ -32,6 +33,7 @@ KERNEL_OPTIONS: Final = {
     "sync": (MS_SYNCHRONOUS, 0),
     "async": (0, MS_SYNCHRONOUS),
     "dirsync": (MS_DIRSYNC, 0),
+    "nosymfollow": (MS_NOSYMFOLLOW, 0),
     "noatime": (MS_NOATIME, MS_STRICTATIME | MS_RELATIME),
     "atime": (0, MS_NOATIME),
     "nodiratime": (MS_NODIRATIME, 0),

@@ -272,8 +272,8 @@ def pack_statx_out(attr: Attr, valid_s: float) -> bytes:
     )  # fmt: skip
 
 
-def pack_entry(attr: Attr, valid_s: float) -> bytes:
-    """Pack the reply to a lookup or a creation.
+def pack_entry(attr: Attr, valid_s: float, shown: Attr | None = None) -> bytes:
+    """Pack the reply to a lookup or a creation. Programs see the attributes `shown`, by default `attr`.
 
     A file handle consists of the inode number and the generation. Numbers recur after a restore and in other clusters,
     so the generation is taken from the birth time. The kernel requires 0 for the root.
@@ -282,7 +282,7 @@ def pack_entry(attr: Attr, valid_s: float) -> bytes:
     seconds, ns = _parts(valid_s)
     version = attr.version if is_in_snapshot(attr.ino) and not attr.is_dir else 0
     generation = 0 if attr.ino == ROOT_ID else (attr.btime_ns + version) & 0xFFFFFFFF
-    return _ENTRY.pack(attr.ino, generation, seconds, seconds, ns, ns) + pack_attr(attr)
+    return _ENTRY.pack(attr.ino, generation, seconds, seconds, ns, ns) + pack_attr(shown or attr)
 
 
 NO_ENTRY: Final = bytes(_ENTRY.size)

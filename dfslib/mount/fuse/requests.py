@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from dfslib.errors import InvalidArgument, NoAttribute, Unavailable
-from dfslib.model import FLUSH_XATTR, ROOT, AclChange, Attr, Buffer, FileType, InodeId
+from dfslib.model import FLUSH_XATTR, INODES_END, ROOT, AclChange, Attr, Buffer, FileType, InodeId
 from dfslib.mount.fuse import file_flags
 from dfslib.mount.fuse import protocol as fuse
 from dfslib.mount.fuse.protocol import Op, Valid
@@ -65,10 +65,14 @@ class KernelAnswer(Struct, frozen=True, gc=False):
 
 
 class Owners(NamedTuple):
-    """The owner and group to show for all files. None shows the real one."""
+    """The owner and group to show for all files. None shows the real one.
+
+    With `live_inodes`, a snapshot's files show the inode numbers that they have in the live tree.
+    """
 
     uid: int | None = None
     gid: int | None = None
+    live_inodes: bool = False
 
 
 _EMPTY: Final = KernelAnswer()
@@ -221,14 +225,16 @@ class Requests:
     # ------------------------------------------------------------------------------------------------ answers
 
     def shown(self, attr: Attr) -> Attr:
-        """Return the attributes with the owner and group that the mount shows."""
-        uid, gid = self._owners
+        """Return the attributes with the owner, group and inode number that the mount shows."""
+        uid, gid, live_inodes = self._owners
+        if live_inodes:
+            attr = replace(attr, ino=InodeId(attr.ino % INODES_END))
         if uid is None and gid is None:
             return attr
         return replace(attr, uid=attr.uid if uid is None else uid, gid=attr.gid if gid is None else gid)
 
     def _entry(self, attr: Attr) -> KernelAnswer:
-        return KernelAnswer([fuse.pack_entry(self.shown(attr), self._fs.cache_s(attr.ino))], [attr.ino])
+        return KernelAnswer([fuse.pack_entry(attr, self._fs.cache_s(attr.ino), self.shown(attr))], [attr.ino])
 
     def _attr(self, request: KernelRequest, attr: Attr) -> KernelAnswer:
         pack = fuse.pack_statx_out if request.op == Op.STATX else fuse.pack_attr_out
@@ -432,7 +438,7 @@ class Requests:
             if entry.name in _DOTS:
                 out += (fuse.NO_ENTRY, fuse.pack_attr(self.shown(entry.attr)), dirent)
             else:
-                out += (fuse.pack_entry(self.shown(entry.attr), self._fs.cache_s(entry.attr.ino)), dirent)
+                out += (fuse.pack_entry(entry.attr, self._fs.cache_s(entry.attr.ino), self.shown(entry.attr)), dirent)
                 nodes.append(entry.attr.ino)
         return KernelAnswer([b"".join(out)], nodes)
 

@@ -57,6 +57,7 @@ class MountSettings(NamedTuple):
     - `kernel_options`: keys of KERNEL_OPTIONS. Later ones override earlier ones.
     - `source`: the device name that mount(8) shows. Default: the URL.
     - `subdir`: the directory to mount.
+    - `live_inodes`: `subdir` is one snapshot, and stat(2) shows the live tree's inode numbers, for backup programs.
     - `volume`, `definitions`: the volume to mount instead, as in `JoinVolume`.
     - `token`: see `ShownToken`.
     - `ca`: the value for DFS_TLS_CA.
@@ -95,6 +96,7 @@ class MountSettings(NamedTuple):
     data_url: str = ""
     person: tuple[int, int] | None = None
     inotify: bool = False
+    live_inodes: bool = False
 
 
 def default_binding() -> str:
@@ -339,7 +341,7 @@ class Mount:
             handles=settings.handles and root == ROOT, inodes_max=max(NAMES_MIN, settings.names), root=root,
             is_hard=settings.timeout_s == math.inf, replaces=settings.replaces,
         )  # fmt: skip
-        owners = Owners(settings.uid, settings.gid)
+        owners = Owners(settings.uid, settings.gid, settings.live_inodes)
         self._binding = binding = LinuxBinding(tree, settings.mountpoint, options, owners, SYSTEM)
 
         def ready() -> None:

@@ -10,7 +10,7 @@ import requests
 from botocore.config import Config
 
 from tests.cluster.harness.real_cluster import free_ports, wait_until
-from tests.suites import require
+from tests.conda import program
 
 KEY = SimpleNamespace(access_key="source-admin", secret_key="source-secret")
 _KMS_KEY = "test:" + "A" * 43 + "="
@@ -18,6 +18,7 @@ _KMS_KEY = "test:" + "A" * 43 + "="
 
 class Minio:
     def __init__(self, port):
+        self.port = port
         self.url = f"http://127.0.0.1:{port}"
 
     def client(self, key, **config):
@@ -36,9 +37,8 @@ class Minio:
 
 
 @contextlib.contextmanager
-def running_minio(folder):
-    require("minio")
-    (port,) = free_ports(1)
+def running_minio(folder, port=None):
+    minio, port = program("minio", "minio-server"), port or free_ports(1)[0]
     env = {
         "PATH": os.environ["PATH"],
         "HOME": str(folder),
@@ -49,7 +49,7 @@ def running_minio(folder):
         "MINIO_ROOT_PASSWORD": KEY.secret_key,
         "MINIO_KMS_SECRET_KEY": _KMS_KEY,
     }
-    command = ["minio", "server", "--quiet", "--address", f"127.0.0.1:{port}", folder / "data"]
+    command = [minio, "server", "--quiet", "--address", f"127.0.0.1:{port}", folder / "data"]
     with subprocess.Popen(command, env=env) as process:
         try:
             server = Minio(port)

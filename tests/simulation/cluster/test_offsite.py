@@ -100,6 +100,16 @@ async def test_run_survives_a_failover(scene):
 
 
 @scenario(1)
+async def test_keeping_all_backups_clears_a_failed_prune(scene):
+    await add(scene)
+    await send(scene, "POST", RUN, id=FIRST, task="prune", host="one", runner="one")
+    await send(scene, "PUT", RUN, id=FIRST, task="prune", host="", started_ns=0, ended_ns=0, problem="append-only")
+    await until(scene, "offsite_failed")
+    await add(scene, keep=None)
+    await until(scene)
+
+
+@scenario(1)
 async def test_rebuild_needs_an_empty_cluster_and_stops_backups(scene):
     path = "/cluster/offsite/rebuild"
     await add(scene)

@@ -18,8 +18,8 @@ from dfslib.errors import Exists, InUse, InvalidArgument, NotEmpty, Stale
 from dfslib.model import ROOT
 from dfslib.namenode.access.admission import log_action
 from dfslib.namenode.history.snapshots import table
+from dfslib.runtime.clocks import Clock
 from dfslib.runtime.logs import event
-from dfslib.runtime.ports import Clock
 from dfslib.transfer.answers import answer_json
 from dfslib.transfer.body import whole_body
 from dfslib.tree import keys, offsite, records
