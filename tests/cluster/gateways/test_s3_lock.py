@@ -143,9 +143,12 @@ def write_after_moving_out(scene):
 
 
 def delete_and_purge(scene):
+    scene.bucket.put("dir/unlocked", b"data")
     scene.dfs.rm(scene.at("dir"), recursive=True)
     refused(lambda _: scene.dfs.purge(scene.file))(scene)
-    refused(lambda _: scene.dfs.purge(scene.bucket.path))(scene)
+    with pytest.raises(PermissionError, match="retention or a legal hold; other files purged: 1"):
+        scene.dfs.purge(scene.bucket.path)
+    assert versions_of(scene.bucket, "dir/unlocked") == []
 
 
 def expire(scene):

@@ -14,6 +14,7 @@ from tests.simulation.harness.cluster import Mount
 from tests.simulation.harness.kernel import caller
 from tests.simulation.harness.scenario import scenario
 from tests.simulation.history.test_mount_versions import create
+from tests.simulation.history.test_space import content, with_disks
 
 DAY_S = 86400
 
@@ -81,3 +82,18 @@ async def test_a_retention_outlasts_a_failover_with_a_wrong_clock(scene):
     assert (await scene.call("DELETE", "/history/buckets/logs/file")).status == 403
     assert (await scene.call("POST", "/history/buckets/logs/file?op=restore")).status == 200
     assert await scene.read("/buckets/logs/file") == b"retained"
+
+
+@pytest.mark.slow
+@scenario(1)
+async def test_a_retained_version_does_not_give_way_when_the_disks_are_full(scene):
+    await with_disks(scene, 10)
+    await configure(scene, "PUT", versioning="Enabled", object_lock={"mode": "COMPLIANCE", "days": 1})
+    await scene.write("/buckets/logs/file", content(6))
+    await sleep(310)  # an automatic snapshot has it too
+    assert (await scene.call("DELETE", "/fs/buckets/logs/file")).status == 204
+    await sleep(10)
+    assert (await scene.call("PUT", "/fs/more", content(6))).status == 507
+    await sleep(70)
+    assert (await scene.call("POST", "/history/buckets/logs/file?op=restore")).status == 200
+    assert await scene.read("/buckets/logs/file") == content(6)

@@ -20,6 +20,7 @@ from dfslib.namenode.history.snapshots.version_search import RouteSearch
 from dfslib.tree import keys, object_index, records
 from dfslib.tree import versions as kept
 from dfslib.tree.lookup import is_within
+from dfslib.tree.object_lock import is_locked
 from dfslib.tree.transactions.engine import ReadTxn, Txn, prefix_end
 
 _STEP: Final = 32
@@ -161,11 +162,17 @@ def _walk(txn: ReadTxn, directory: InodeId, names: Sequence[bytes]) -> _Entry | 
     return _Entry(b"" if found.type is FileType.DIRECTORY else key, found)
 
 
+def has_locked_version(txn: ReadTxn, ino: InodeId) -> bool:
+    """Return whether purging a file would destroy an S3 version that has a retention or a legal hold."""
+    dropped = (kept.find(txn, ino), *islice(kept.scan_dependents(txn, ino), _NAMES_MAX))
+    return any(is_locked(txn, records.named_attr(txn, one.id).lock) for one in dropped if one and one.bucket)
+
+
 def purge(txn: Txn, files: Sequence[File]) -> tuple[int, list[File]]:
     """Remove files from all history, under all their names. Return how many were in it, and those left to do.
 
     A file's inode and the entry that led to it go last, so that an interrupted purge can find it again. Raises
-    NotPermitted if a locked snapshot has one of the files.
+    NotPermitted if a locked snapshot has one of the files, and as `object_index.destroy`.
     """
     locked = LockedFiles(txn)
     if (holder := next(filter(None, (locked.holder(file.ino) for file in files if file.entry)), None)) is not None:

@@ -66,17 +66,19 @@ class _Purge(msgspec.Struct):
     search: purging.Search
     files: int = 0
     lock: str = ""
-    """Describes a lock because of which files were skipped."""
+    """Describes files that were skipped because of a lock."""
 
     def step(self, txn: ReadTxn) -> list[purging.File]:
-        """Return the next files, except those that a locked snapshot has."""
+        """Return the next files, except those that a locked snapshot has, and locked S3 versions."""
         files = self.search.step(txn)
         locked, free = LockedFiles(txn), []
         for file in files:
-            if not file.entry or (holder := locked.holder(file.ino)) is None:
-                free.append(file)
+            if file.entry and (holder := locked.holder(file.ino)) is not None:
+                self.lock = f"files from a locked snapshot: {table.describe_lock(txn, holder)}"
+            elif file.entry and purging.has_locked_version(txn, file.ino):
+                self.lock = "S3 versions that have a retention or a legal hold"
             else:
-                self.lock = table.describe_lock(txn, holder)
+                free.append(file)
         return free
 
     def record(self, count: int, rest: list[purging.File]) -> None:
@@ -245,7 +247,7 @@ class HistoryChangeRoutes:
             await self._paths.until_snapshots_expire()
             if purge.lock:
                 others = f"; other files purged: {purge.files}" if purge.files else ""
-                raise NotPermitted(f"cannot purge files from a locked snapshot: {purge.lock}{others}", path.target.text)
+                raise NotPermitted(f"cannot purge {purge.lock}{others}", path.target.text)
         return answer_json(PurgeBody(purge.files, purge.search.is_done))
 
     def _suspend(self, path: bytes, purge: _Purge) -> None:
