@@ -82,7 +82,7 @@ have entries.
 | `Xd` time subject   | Subject         | to be compared with the rules at this time, in seconds; it may be gone |
 | `Xt` subject        | Tracked         | a subject that has been compared; its `Xd` key exists if it has a time |
 | `Xwd`, `Xwv` ino    | Walk            | a directory's entries, or a bucket's versions, have yet to be queued |
-| `Xc`                | int             | the clock of the lifecycle rules, in seconds (lifecycle/job.py) |
+| `Xc`                | int             | the clock of the lifecycle rules, in seconds (files/lifecycle.py) |
 | `Fj` name           | JobRecord       | an off-site backup job with its last runs (offsite.py) |
 | `Fr`                | Rebuild         | present while a rebuild from an off-site backup is unfinished |
 | `Vr` hash name      | Volume          | a volume, maybe removed; `hash` is of its definitions directory (volumes.py) |

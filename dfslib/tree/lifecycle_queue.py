@@ -1,4 +1,4 @@
-"""The queue of what lifecycle rules must look at, in the order in which it is due. namenode/lifecycle empties it.
+"""The queue of what lifecycle rules must look at, in the order in which it is due. files/lifecycle.py empties it.
 
 A *subject* is a file in the tree, or an entry of a versioned bucket (object_index.py). A transaction only queues the
 subjects that it has changed, as due at once. They are then compared with the rules in the background, and queued again
@@ -101,7 +101,7 @@ def scan_buckets(txn: ReadTxn) -> Iterator[InodeId]:
 
 
 def get_clock(txn: ReadTxn) -> int:
-    """Return the stored time of the rules' clock (lifecycle/job.py), in seconds since the epoch."""
+    """Return the stored time of the rules' clock (files/lifecycle.py), in seconds since the epoch."""
     data = txn.get(keys.LIFECYCLE_CLOCK)
     return 0 if data is None else msgspec.msgpack.decode(data, type=int)
 

@@ -17,6 +17,7 @@ from dfslib.namenode.operations.by_path.crossing import Discard, Stage
 from dfslib.namenode.operations.by_path.literal import absolute
 from dfslib.namenode.operations.by_path.trees import ApplyBatch
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.lifecycle import Expire
 from dfslib.namenode.operations.volumes.changes import ImportVolume, VolumeOperation
 from dfslib.runtime.audit import ANONYMOUS, audit
 from dfslib.runtime.logs import Event, event
@@ -81,6 +82,10 @@ class _Recorded(Operation, frozen=True):
             self.lines.extend(
                 event("change", **_describe_change(operation, one), **self.actor) for one in operation.changes
             )
+            return done
+        if isinstance(operation, Expire):
+            done = operation.run(txn, now_ns)
+            self.lines.extend(event("change", action="expire", **one.fields, **self.actor) for one in operation.expired)
             return done
         fields = self._describe()
         done = operation.run(txn, now_ns)

@@ -32,7 +32,6 @@ from dfslib.namenode.api.s3.callers import Callers
 from dfslib.namenode.api.s3.queries import Find
 from dfslib.namenode.api.webdav.calls import WebDavCalls
 from dfslib.namenode.files.service import FileService
-from dfslib.namenode.lifecycle.expiring import expiry_of
 from dfslib.namenode.operations.by_path import literal
 from dfslib.namenode.operations.by_path.changes import Put, Store
 from dfslib.namenode.operations.by_path.contents import Content, Copied, Joined, Source, Uploaded
@@ -42,6 +41,7 @@ from dfslib.namenode.operations.by_path.multipart import slot_of
 from dfslib.namenode.operations.by_path.uploads import AbortUpload, BeginUpload, WritePart
 from dfslib.namenode.operations.by_path.versioned import object_at, versioned_key
 from dfslib.namenode.operations.context import Context, S3Call
+from dfslib.namenode.operations.lifecycle import expiry_of
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.sessions.session import Session
 from dfslib.namenode.sessions.writing import Writing

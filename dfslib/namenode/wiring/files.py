@@ -44,6 +44,7 @@ from dfslib.namenode.config_file.applying import Cluster
 from dfslib.namenode.exports.client import ExportedFiles
 from dfslib.namenode.exports.relaying import RelayRoutes
 from dfslib.namenode.files.bodies import BodyStore
+from dfslib.namenode.files.lifecycle import LifecycleJob
 from dfslib.namenode.files.moves import Moves
 from dfslib.namenode.files.service import FileService
 from dfslib.namenode.files.uploads import Uploads
@@ -57,7 +58,6 @@ from dfslib.namenode.history.space.datanode_space import DatanodeSpace
 from dfslib.namenode.history.space.meter import Meter
 from dfslib.namenode.history.space.own_disk import OwnDisk
 from dfslib.namenode.history.version_expiry import VersionExpiry
-from dfslib.namenode.lifecycle.job import LifecycleJob
 from dfslib.namenode.operations.by_path.paths import Paths
 from dfslib.namenode.operations.service import Service
 from dfslib.namenode.operations.steps import Steps

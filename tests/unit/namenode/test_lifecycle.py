@@ -10,15 +10,17 @@ import pytest
 
 from dfslib.errors import NotPermitted, QuotaExceeded
 from dfslib.model import ROOT, RetentionMode
+from dfslib.namenode.access.change_audit import ChangeAudit
 from dfslib.namenode.api.s3 import calls
+from dfslib.namenode.files.lifecycle import LifecycleJob
 from dfslib.namenode.history.schedules.retention import DAY_NS, HOUR_NS
-from dfslib.namenode.lifecycle import expiring
-from dfslib.namenode.lifecycle.job import LifecycleJob
+from dfslib.namenode.operations import lifecycle as expiring
 from dfslib.namenode.operations.by_path.changes import Put
 from dfslib.namenode.operations.by_path.literal import object_or_new, place_of
 from dfslib.namenode.operations.by_path.multipart import find_expired
 from dfslib.namenode.operations.by_path.uploads import BeginUpload
 from dfslib.namenode.operations.principal import THE_CLUSTER
+from dfslib.namenode.operations.service import Service
 from dfslib.runtime.clocks import Clock
 from dfslib.tree import buckets, keys, lock_clock, object_index, records
 from dfslib.tree.create import make_root
@@ -292,6 +294,23 @@ async def test_a_refused_deletion_does_not_block_the_others(bucket):
     assert bucket.listed() == ["b"]
     await bucket.days(1)
     assert bucket.listed() == []
+
+
+@in_a_bucket
+async def test_the_audit_log_names_what_has_expired(bucket):
+    lines = []
+
+    class Audit(ChangeAudit):
+        def write(self, written, *, is_confirmed):
+            lines.extend(line.values for line in written)
+
+    for key in ("gone", "kept"):
+        await bucket.put(key)
+    await bucket.set_rules(Rule(id="brief", prefix="gone", days=1))
+    audited = Service(bucket.engine, bucket.clock.wall_ns, lambda: 1, audit=Audit())
+    bucket.job = LifecycleJob(bucket.engine, audited, bucket.clock)
+    await bucket.days(2)
+    assert [(one["action"], one["key"], one["rule"]) for one in lines] == [("expire", "gone", "brief")]
 
 
 @in_a_bucket

@@ -10,11 +10,11 @@ from dfslib.errors import AccessDenied, IsDeleteMarker, NotFound
 from dfslib.model import Attr, FileType
 from dfslib.namenode.access.bucket_policies.decisions import has_public_policy
 from dfslib.namenode.access.views import ReadView
-from dfslib.namenode.lifecycle.expiring import expiry_of
 from dfslib.namenode.operations.by_path import multipart
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import ANYONE, is_public_object, is_publishable
 from dfslib.namenode.operations.by_path.versioned import find_with_id, versioned_key
+from dfslib.namenode.operations.lifecycle import expiry_of
 from dfslib.namenode.operations.queries import locate_blocks
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import LIST, READ, SEARCH, may, require

@@ -14,8 +14,8 @@ from itertools import islice
 from typing import Final
 
 from dfslib.errors import DfsError, InputOutput, NoSpace
-from dfslib.namenode.lifecycle.expiring import Expire, Expired, advance_walks, postpone_first
 from dfslib.namenode.operations.context import Context
+from dfslib.namenode.operations.lifecycle import Expire, Expired, advance_walks, postpone_first
 from dfslib.namenode.operations.principal import THE_CLUSTER
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.clocks import Clock
@@ -96,8 +96,7 @@ class LifecycleJob:
                 raise
             return error
         for one in expired:
-            key = one.key.decode("utf-8", "replace")
-            log.info(event("expired", bucket=one.bucket, key=key, version=one.version_id or "current", rule=one.rule))
+            log.info(event("expired", **one.fields))
         return None
 
 

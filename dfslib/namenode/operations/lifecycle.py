@@ -42,6 +42,12 @@ class Expired(NamedTuple):
     version_id: str
     rule: str
 
+    @property
+    def fields(self) -> dict[str, str]:
+        """Its description in a log."""
+        key = self.key.decode("utf-8", "replace")
+        return {"bucket": self.bucket, "key": key, "version": self.version_id or "current", "rule": self.rule}
+
 
 class _Ruled(NamedTuple):
     """A bucket that has rules, and the prefix that a directory has in it."""

@@ -1,1 +1,0 @@
-"""Applies the lifecycle rules of buckets: `expiring` decides and deletes, and `job` runs that in the background."""
