@@ -7,14 +7,15 @@ from pathlib import Path
 
 NAMENODE = Path(__file__).resolve().parents[2] / "dfslib/namenode"
 ITS_OWN = {
+    "files/lifecycle.py",
     "files/uploads.py",
     "sessions/writeback.py",
     "sessions/leases.py",
     "sessions/quota_grants.py",
     "sessions/table.py",
 }
-"""They expire uploads, reserve inode numbers, clear returned leases, grant quota, and begin and end sessions. None of
-these is part of the tree."""
+"""They fill the lifecycle queue, expire uploads, reserve inode numbers, clear returned leases, grant quota, and begin
+and end sessions. None of these is part of the tree."""
 
 
 def transacting(path: Path) -> bool:

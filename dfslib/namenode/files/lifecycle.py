@@ -60,9 +60,9 @@ class LifecycleJob:
                 await engine.transact(_clear)
             return has_leftovers
         now_s = self._now_s()
-        if not self._seen[0] or self._monotonic_s() - self._seen[1] >= _STORE_EVERY_S:
-            await engine.transact(partial(_tick, self._seen[0], now_s))
-            self._seen = (0, 0.0)
+        stored_s, seen_s = self._seen
+        if now_s > stored_s and (not stored_s or self._monotonic_s() - seen_s >= _STORE_EVERY_S):
+            await engine.transact(partial(_tick, stored_s, now_s))
         elif engine.read(queue.first_walk) is not None:
             await engine.transact(partial(advance_walks, 5 * _BATCH))
         elif engine.read(lambda txn: next(queue.scan_due(txn, now_s), None)) is not None:
@@ -103,7 +103,7 @@ class LifecycleJob:
 def _tick(stored_s: int, now_s: int, txn: Txn) -> None:
     """Store the clock unless it has been set meanwhile, and forget the rules of directories that are gone."""
     if queue.get_clock(txn) == stored_s:
-        queue.set_clock(txn, max(stored_s, now_s))
+        queue.set_clock(txn, now_s)
     queue.forget_buckets(txn, [ino for ino in queue.scan_buckets(txn) if txn.get(keys.inode(ino)) is None])
 
 
