@@ -14,6 +14,7 @@ from dfslib.gateway.s3.lifecycle import expiry_headers
 from dfslib.gateway.s3.request import Request
 from dfslib.wire.bucket_config import Versioning
 from dfslib.wire.objects import NULL_VERSION, ORIGINAL_ID_HEADER, ORIGINAL_TIME_HEADER, Found, Original, Written
+from dfslib.wire.undecodable import UNDECODABLE
 
 
 async def get_versioning(cluster: Cluster, request: Request) -> web.Response:
@@ -41,7 +42,7 @@ def original_of(request: Request) -> Original | None:
     given = (version_id, request.headers.get(ORIGINAL_TIME_HEADER))
     try:
         return msgspec.convert(given, Original, strict=False)
-    except msgspec.ValidationError:
+    except UNDECODABLE:
         raise S3Error("InvalidArgument", f"{ORIGINAL_ID_HEADER} or {ORIGINAL_TIME_HEADER} is not valid") from None
 
 
