@@ -66,7 +66,7 @@ def timestamp(time_ns: int) -> Xml:
 def document(
     root: str, *content: str | None, status: int = 200, headers: Mapping[str, str] | None = None
 ) -> web.Response:
-    namespace = "" if root == "Error" else f' xmlns="{_NAMESPACE}"'
+    namespace = "" if root in ("Error", "PostResponse") else f' xmlns="{_NAMESPACE}"'
     text = f'<?xml version="1.0" encoding="UTF-8"?>\n<{root}{namespace}>{"".join(map(_markup, content))}</{root}>'
     return web.Response(status=status, body=text.encode(), content_type="application/xml", headers=headers)
 

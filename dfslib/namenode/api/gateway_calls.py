@@ -112,10 +112,10 @@ class GatewayCalls:
 
     def _context(self, caller: wire.Caller, call: _Call, has_source: bool = False) -> Context:
         """Return the context for a call with its client's own rights. Raises UnknownKey, AccessDenied."""
-        is_s3 = caller.token is None and isinstance(call, wire.Named)
-        return Context(
-            who=self._callers.principal(caller), s3=S3Call(caller, call, None, has_source) if is_s3 else None
+        asked = (
+            S3Call(caller, call, None, has_source) if caller.token is None and isinstance(call, wire.Named) else None
         )
+        return Context(who=self._callers.principal(caller), s3=asked)
 
     def _granted(self, caller: wire.Caller, call: _Call, refusal: DfsError) -> Context | None:
         """Return the context for another attempt at a call that was refused, or None if its bucket grants none."""
@@ -173,9 +173,11 @@ class GatewayCalls:
             who = self._callers.principal(caller) if caller.key or caller.token is not None else None
             for call in () if self._paths.has_exclusive_leases else many.calls:
                 self._limits.ask(self._callers.payer(caller) or session.name)
-                asked = None if caller.token is not None else S3Call(caller, call)
-                context = self._callers.granted(asked) if asked and who is None else who and Context(who=who, s3=asked)
-                if context is None:
+                if who is not None:
+                    context = Context(who=who, s3=S3Call(caller, call) if caller.token is None else None)
+                elif (granted := self._callers.granted(S3Call(caller, call))) is not None:
+                    context = granted
+                else:
                     break
                 try:
                     found = self._service.look(Find(object_at(call.name), call), context)
