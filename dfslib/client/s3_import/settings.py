@@ -20,6 +20,7 @@ from dfslib.client.s3_import.listing import Bucket
 from dfslib.client.s3_import.objects import Features, read_acl
 from dfslib.client.s3_import.report import ImportOptions
 from dfslib.client.s3_import.servers import Answer, Cluster, Failed, Refused
+from dfslib.wire.undecodable import UNDECODABLE
 
 RECORD: Final = "user.dfs.import"
 
@@ -177,7 +178,7 @@ class Settings:
         if RECORD in self._dfs.listxattr(bucket.path):
             try:
                 stored = msgspec.json.decode(self._dfs.getxattr(bucket.path, RECORD), type=_Record)
-            except msgspec.DecodeError as error:
+            except UNDECODABLE as error:
                 raise Failed(f"the attribute {RECORD} of {bucket.path} is damaged: remove it ({error})") from error
         if stored is not None and stored.source == self._record.source:
             self._record = stored

@@ -8,6 +8,7 @@ from typing import Any, Final
 from dfslib.errors import InvalidArgument, NotFound
 
 SID: Final = "PublicPrefixes"
+_EMPTY: Final = '{"Version": "2012-10-17", "Statement": []}'
 
 
 def directory_prefix(text: str) -> str:
@@ -44,7 +45,7 @@ def _statement(resources: list[str]) -> dict[str, Any]:
 
 def _split(policy: str | None) -> tuple[dict[str, Any], list[str]]:
     """Return a policy without the statement for public prefixes, and the resources of that statement."""
-    document = json.loads(policy.lstrip("\ufeff")) if policy else {"Version": "2012-10-17", "Statement": []}
+    document: dict[str, Any] = json.loads((policy or _EMPTY).lstrip("\ufeff"))
     statements = document["Statement"] if isinstance(document["Statement"], list) else [document["Statement"]]
     own = [one for one in statements if isinstance(one.get("Resource"), list) and one == _statement(one["Resource"])]
     others = [one for one in statements if one not in own]
