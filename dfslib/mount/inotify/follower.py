@@ -48,8 +48,8 @@ _NEW_WATCH_S: Final = 0.5
 _NEW_WATCH_POLL_S: Final = 0.002
 _NOT_RECURSIVE_S: Final = 10.0
 """How long no further change waits after that wait was in vain."""
-_RECALL_DELAY_NS: Final = 500_000_000
-"""How much older than its recall a change may look."""
+_RECALL_DELAY_NS: Final = 2_000_000_000
+"""How much older than its recall a change may look, also on a busy host."""
 _SKEW_S: Final = 5.0
 """How far the clocks that stamp changes may differ, including the delay of write-back."""
 _RECALLS_MAX: Final = 1024
