@@ -221,11 +221,11 @@ def get_settings(txn: ReadTxn, ino: InodeId) -> BucketSettings:
 def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
     """Store the settings of a bucket's directory. Raises BucketState, and InvalidArgument if too many have any."""
     key = keys.bucket_settings(ino)
-    old, new = get_settings(txn, ino).config, settings.config
+    new = settings.config
     if new.object_lock is not None and new.versioning is not Versioning.ENABLED:
         raise BucketState("object lock needs versioning to be enabled, and it can then no longer be suspended")
     object_index.set_status(txn, ino, new.versioning)
-    if new.lifecycle != old.lifecycle:
+    if new.lifecycle != get_settings(txn, ino).config.lifecycle:
         lifecycle_queue.set_rules(txn, ino, new.lifecycle)
     _index_policy(txn, ino, settings.bound)
     if settings == _DEFAULTS:

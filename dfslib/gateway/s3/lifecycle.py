@@ -142,7 +142,7 @@ def format_rule(rule: Rule) -> Xml:
     if rule.syntax is Syntax.AND or sum(map(bool, conditions)) > 1:
         conditions = [element("And", *conditions)]
     is_bare = rule.syntax is Syntax.PREFIX and not (rule.tags or rule.has_sizes)
-    midnight = rule.on_date and f"{rule.on_date.isoformat()}T00:00:00.000Z"
+    midnight = None if rule.on_date is None else f"{rule.on_date.isoformat()}T00:00:00.000Z"
     actions = (
         fields(Days=rule.days, Date=midnight, ExpiredObjectDeleteMarker=rule.delete_markers),
         fields(NoncurrentDays=rule.noncurrent_days, NewerNoncurrentVersions=rule.noncurrent_kept),
