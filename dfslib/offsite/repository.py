@@ -84,19 +84,21 @@ class Repository:
         self._progress = progress
         self.address: Final = restic.repository
 
-    def open(self, *, create: bool = False) -> bool:
-        """Check that the repository answers and accepts the password. Return whether it had to be created.
+    def open(self, *, create: bool = False) -> None:
+        """Check that the repository answers and accepts the password. With `create`, first create it if it is missing.
 
-        restic's own commands would try an unreachable repository for a quarter of an hour.
+        restic's own commands would try an unreachable repository for a quarter of an hour. They do the same with a
+        missing bucket, so `init`, which refuses an existing repository, comes first.
         """
+        created = self._restic.run("init", timeout_s=self._timeout_s) if create else None
+        if created is not None and not created.status:
+            return
         try:
             self._restic.require(f"cannot open {self.address}", "cat", "config", "--no-lock", timeout_s=self._timeout_s)
         except FileNotFoundError:
-            if not create:
+            if created is None:
                 raise
-            self._restic.require(f"cannot create {self.address}", "init", timeout_s=self._timeout_s)
-            return True
-        return False
+            raise created.error(f"cannot create {self.address}") from None
 
     def backups(self) -> list[Backup]:
         """Return the backups of all clusters and jobs, oldest first."""

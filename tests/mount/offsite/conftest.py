@@ -1,10 +1,14 @@
 """Fixtures for off-site backups with real restic, a real mount and real servers."""
 
+import contextlib
 import os
+import tempfile
+from pathlib import Path
 
 import pytest
 
 from dfslib.offsite.restic import find_restic
+from tests.cluster.harness.real_cluster import Cluster
 from tests.conda import program
 from tests.mount.offsite.site import SECRETS, Site
 
@@ -28,16 +32,19 @@ def _restic(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def make_site(make_cluster):
-    made = []
+def make_site(tmp_path):
+    """Each datanode is a failure domain of its own."""
+    with contextlib.ExitStack() as stack:
 
-    def make(datanodes=1, is_open=False):
-        made.append(Site(make_cluster(datanodes), is_open))
-        return made[-1]
+        def make(datanodes=1, is_open=False):
+            cluster = Cluster(Path(tempfile.mkdtemp(dir=tmp_path)), datanodes)
+            for datanode in cluster.datanodes:
+                datanode.env["DFS_FAILURE_DOMAIN"] = datanode.name
+            stack.callback(cluster.stop)
+            cluster.start()
+            return stack.enter_context(contextlib.closing(Site(cluster, is_open)))
 
-    yield make
-    for site in made:
-        site.close()
+        yield make
 
 
 @pytest.fixture

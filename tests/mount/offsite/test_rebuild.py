@@ -145,7 +145,7 @@ def state_of(site, via, clients):
 
 
 def test_destroyed_cluster_is_rebuilt_from_minio(make_site, make_mount, tmp_path):
-    old = make_site(2)
+    old = make_site(3)
     with running_minio(tmp_path) as minio:
         repository = f"s3:{minio.url}/backups"
         with interfaces(old, make_mount) as via:
@@ -158,7 +158,7 @@ def test_destroyed_cluster_is_rebuilt_from_minio(make_site, make_mount, tmp_path
             server.kill()
         shutil.rmtree(tmp_path / "cache")
 
-        new = make_site(2, is_open=True)
+        new = make_site(3, is_open=True)
         new.run("restore", repository)
         new.use_token(clients.admin)
         restic(repository, "restore", "latest", "--tag=dfs-complete", "--target", tmp_path / "plain")
@@ -169,7 +169,7 @@ def test_destroyed_cluster_is_rebuilt_from_minio(make_site, make_mount, tmp_path
         assert after[subject] == expected, subject
     assert tree_of(tmp_path / "plain/files") == before["tree"]
     assert (new.findings(), new.leftovers()) == (set(), [])
-    new.cluster.wait_healthy()
+    wait_until(lambda: new.dfs.fsck().healthy, "the rebuilt cluster is healthy")
 
 
 def test_killed_rebuild_resumes_with_the_same_backup(make_site, tmp_path):
