@@ -6,40 +6,36 @@ import argparse
 import errno
 import sys
 
-from dfslib.cli.command import Command, add_json
-from dfslib.cli.invocation import Invocation, UsageError
+from dfslib.cli.command import Command, Subcommand, add_json, with_subcommands
+from dfslib.cli.invocation import Invocation
 from dfslib.cli.paths import local_destination
 
 
-def _configure(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("action", choices=("export", "import"), metavar="export|import", help="see the examples")
+def _configure_export(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "file", metavar="FILE", type=local_destination, help="local file; - is standard output or input"
+        "file", metavar="FILE", type=local_destination, help="local file to create; - is standard output"
     )
-    parser.add_argument("--snapshot", metavar="NAME", help="export: describe the files in this snapshot of /")
-    parser.add_argument("-f", "--force", action="store_true", help="export: overwrite an existing file")
-    parser.add_argument(
-        "--stage",
-        type=str.lower,
-        choices=("before", "after"),
-        help="import: before the files are copied back, or after that (the default)",
-    )
-    add_json(parser)
+    parser.add_argument("--snapshot", metavar="NAME", help="describe the files as they are in this snapshot of /")
+    parser.add_argument("-f", "--force", action="store_true", help="overwrite an existing file")
 
 
-def _run(args: argparse.Namespace, invocation: Invocation) -> None:
-    if args.action == "import":
-        _import(args, invocation)
-        return
-    if args.stage or args.json:
-        raise UsageError("--stage and --json apply only to: dfs config import")
+def _export(args: argparse.Namespace, invocation: Invocation) -> None:
     target = sys.stdout.buffer if args.file == "-" else args.file
     invocation.namenode.export_config(target, args.snapshot, force=args.force)
 
 
+def _configure_import(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("file", metavar="FILE", type=local_destination, help="local file; - is standard input")
+    parser.add_argument(
+        "--stage",
+        type=str.lower,
+        choices=("before", "after"),
+        help="before the files are copied back, or after that (the default)",
+    )
+    add_json(parser)
+
+
 def _import(args: argparse.Namespace, invocation: Invocation) -> None:
-    if args.snapshot is not None or args.force:
-        raise UsageError("--snapshot and --force apply only to: dfs config export")
     result = invocation.namenode.import_config(sys.stdin.buffer if args.file == "-" else args.file, args.stage)
     if args.json:
         invocation.json(result.as_json())
@@ -54,15 +50,25 @@ def _import(args: argparse.Namespace, invocation: Invocation) -> None:
         raise OSError(errno.EINVAL, f"{what} skipped, and the others imported: remove the causes and import again")
 
 
-COMMAND = Command(
-    examples="""\
+_EXPORT = """\
   dfs config export dfs-config.json
+  dfs config export dfs-config.json --force --snapshot nightly
+
+FILE holds secrets. Only you can read it, and it appears only when it is complete."""
+_IMPORT = """\
   dfs config import dfs-config.json --stage before     on a new cluster; then copy the files back
   dfs config import dfs-config.json
 
+An import checks the whole file first, adds what the cluster lacks, and can be repeated. It also brings back tokens and
+rules that were removed after the export. If it skips anything, it says why and exits with status 1."""
+
+COMMAND = with_subcommands(
+    """\
+  dfs config export dfs-config.json
+  dfs config import dfs-config.json
+
 The file has the users, tokens, S3 keys, share links, buckets, ETags, quotas, schedules, volumes and storage policies,
-but no file contents. It holds secrets, so keep it private. An import checks the whole file first, adds what the cluster
-lacks, and can be repeated. Both need an admin token.""",
-    configure=_configure,
-    run=_run,
+but no file contents. Both commands need an admin token.""",
+    Subcommand("export", "save the configuration to a file", Command(_EXPORT, _configure_export, _export)),
+    Subcommand("import", "add what the cluster lacks of such a file", Command(_IMPORT, _configure_import, _import)),
 )

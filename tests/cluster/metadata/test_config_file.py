@@ -16,6 +16,7 @@ import pytest
 import requests
 
 from dfs import HttpNameNode
+from dfslib.wire.offsite import OffsiteJob
 from tests.cluster.clients.test_cli import DFS
 from tests.cluster.harness.admin_token import administering, make_admin
 from tests.cluster.harness.people import PASSWORD, logged_in
@@ -78,6 +79,7 @@ def fill(side):
     dfs.create_volume("db", size=1 << 30, uid=999, mode=0o700, access="shared", timeout=1.5)
     dfs.create_volume("removed")
     dfs.remove_volume("removed")
+    dfs.set_offsite_job(OffsiteJob(name="cloud", repository="/mnt/repository"))
 
     web, vault = Bucket(gateway, made.key, "web"), Bucket(gateway, made.key, "vault")
     dfs.mkdir("/site")
