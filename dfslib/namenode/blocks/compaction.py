@@ -6,11 +6,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from dfslib.errors import DfsError
+from dfslib.errors import DfsError, InputOutput
 from dfslib.model import BLOCK_SIZE, REPLICATION_ALL, REPLICATION_DEFAULT, BlockId, NodeId
 from dfslib.namenode.blocks import fragments
 from dfslib.namenode.blocks.context import BlockContext
@@ -18,11 +19,12 @@ from dfslib.namenode.blocks.moving import PIECES_MAX, Mover, UsedPiece, pieces_o
 from dfslib.namenode.blocks.tails import Tails, tail_of
 from dfslib.namenode.blocks.write import BlockWriter
 from dfslib.runtime.logs import event
-from dfslib.transfer.block_source import read_pieces
+from dfslib.transfer.block_source import describe_block, read_pieces
 from dfslib.tree import keys, records
 from dfslib.tree.content import Range
 from dfslib.tree.copies import wanted_copies
 from dfslib.tree.transactions.engine import ReadTxn
+from dfslib.wire.moves import Move, find_moves
 from dfslib.wire.reads import BlockRange
 
 log = logging.getLogger("dfs.compaction")
@@ -33,6 +35,8 @@ _EXAMINED_BYTES: Final = 2 << 20
 """Examining a window counts as moving this many bytes, so that a round that finds nothing is bounded too."""
 _PASSES: Final = 8
 """The most passes over one file per round. It may have more pieces than fit in one block."""
+_TRACED_MAX: Final = 128
+"""The most old blocks whose moves a new one inherits. Each costs a request."""
 
 
 class _Batch(NamedTuple):
@@ -170,12 +174,28 @@ class Compaction:
         if not batch.pieces:
             return None
         try:
-            ref = await self._mover.move(batch.pieces, await self._read(batch), batch.copies, within=batch.within)
+            data, earlier = await self._read(batch), await self._earlier_moves(batch)
+            ref = await self._mover.move(batch.pieces, data, batch.copies, within=batch.within, earlier=earlier)
         except DfsError as error:
             log.warning(event("compaction postponed", error=error))
             return None
         log.info(event("blocks compacted", old=len(batch.nodes), new=f"{ref.block:x}", bytes=ref.size))
         return ref.block
+
+    async def _earlier_moves(self, batch: _Batch) -> dict[BlockId, list[Move]]:
+        """Return the moves in the footers of the blocks that give most to a batch."""
+        sizes = Counter[BlockId]()
+        for piece in batch.pieces:
+            sizes[piece.block] += piece.size
+        earlier = {}
+        for block, _ in sizes.most_common(_TRACED_MAX):
+            try:
+                found = await describe_block(self._session, self._urls(batch.nodes[block]), block)
+            except InputOutput as error:  # its bytes have been read, so the move must go on
+                log.info(event("cannot read a block's origins", reason=error))
+                break
+            earlier[block] = find_moves(block, found.origins)
+        return earlier
 
     async def _read(self, batch: _Batch) -> bytes:
         async def urls(block: BlockId) -> list[str]:

@@ -22,6 +22,7 @@ from dfslib.model import REPLICATION_ALL, BlockId, BlockRef, Extent, InodeId, No
 from dfslib.tree import extents, records
 from dfslib.tree.content import Range
 from dfslib.tree.transactions.engine import MetadataEngine, ReadTxn, Txn
+from dfslib.wire.moves import Move, disjoint, inherited, with_moves
 from dfslib.wire.stripes import Stripe
 
 MOVING: Final = object()
@@ -95,14 +96,19 @@ class Mover:
         copies: int,
         paths: Mapping[InodeId, bytes] = MappingProxyType({}),
         within: Sequence[Range] = (),
+        earlier: Mapping[BlockId, Sequence[Move]] | None = None,
     ) -> BlockRef:
         """Write `data`, the concatenated pieces, as a new block with `copies` replicas, and point the files at it.
 
         `paths` has the files' paths, if they are known. If `within` is given, only the pages in those ranges are
-        changed, and only where they use a piece at its own offset. Each range must lie in one chunk. Raises
-        NotEnoughDatanodes or NoSpace without changing anything.
+        changed, and only where they use a piece at its own offset. Each range must lie in one chunk. With
+        `earlier`, the moves into the old blocks, the new one records where its bytes were. Raises NotEnoughDatanodes or
+        NoSpace without changing anything.
         """
-        ref = await self._writer.write(data, _origins(pieces, paths), copies)
+        origins = _origins(pieces, paths)
+        if earlier is not None:
+            origins = with_moves(origins, _moves(pieces, earlier))
+        ref = await self._writer.write(data, origins, copies)
         used = False
         try:
             confirmed, ranges = await self._confirm(ref, data, copies), _ranges(pieces, by_offset=bool(within))
@@ -151,6 +157,15 @@ def _origins(pieces: Sequence[UsedPiece], paths: Mapping[InodeId, bytes]) -> lis
         else:
             origins.append(Origin(paths.get(piece.ino, b""), piece.ino, piece.offset, piece.size, at))
     return origins
+
+
+def _moves(pieces: Sequence[UsedPiece], earlier: Mapping[BlockId, Sequence[Move]]) -> Iterator[Move]:
+    """Yield the moves into a block of the concatenated pieces: first the direct ones, then those that it inherits."""
+    direct = disjoint(Move(piece.block, piece.start, piece.end, at) for piece, at in _with_offsets(pieces))
+    for moves in direct.values():
+        yield from moves
+    for block, older in earlier.items():
+        yield from inherited(direct[block], older)
 
 
 def _ranges(pieces: Sequence[UsedPiece], *, by_offset: bool) -> dict[_Source, list[_Moved]]:
@@ -221,8 +236,14 @@ def move_to_shards(txn: Txn, stripe: Stripe, indexes: Iterable[int]) -> None:
             yield Extent(extent.offset + at - extent.block_offset, length, block, start)
             at += length
 
+    move_extents(txn, [stripe.source], moved)
+
+
+def move_extents(txn: Txn, blocks: Iterable[BlockId], moved: Callable[[Extent], Iterable[Extent]]) -> None:
+    """Replace each extent in the pages that use these blocks with the result of `moved`, which has the same bytes."""
+
     def edits() -> Iterator[extents.Edit]:
-        for ino, places in groupby(sorted(records.find_references(txn, [stripe.source])), itemgetter(0)):
+        for ino, places in groupby(sorted(records.find_references(txn, blocks)), itemgetter(0)):
             for pages in extents.page_runs(txn, ino, ((page, page + 1) for _, page in places)):
                 yield extents.Edit(ino, pages, [new for old in extents.in_pages(pages) for new in moved(old)])
 

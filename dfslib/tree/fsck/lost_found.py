@@ -42,10 +42,11 @@ class FoundBlock(NamedTuple):
     origins: Sequence[Origin]
 
 
-def adopt(txn: Txn, found: FoundBlock, now_ns: int) -> bool:
+def adopt(txn: Txn, found: FoundBlock, now_ns: int, *, is_used: bool = False) -> bool:
     """Add the pieces of an unknown block to files under `/lost+found`, and return True.
 
     If the block is already known, for example from another datanode's report, record its new holders and return False.
+    A block without origins becomes a file of its own, unless it `is_used` by other files.
     """
     ref = found.ref
     known = records.find_block(txn, ref.block)
@@ -56,7 +57,7 @@ def adopt(txn: Txn, found: FoundBlock, now_ns: int) -> bool:
         return False
     extents.add_block(txn, ref)
     whole = Origin(b"block-" + format_block(ref.block).encode(), InodeId(0), 0, ref.size)
-    for origin in _valid_origins(found) or [whole]:
+    for origin in _valid_origins(found) or ([] if is_used else [whole]):
         _place(txn, ref, origin, now_ns)
     return True
 

@@ -2,21 +2,21 @@
 
 Metadata from before a block was encoded still refers to that block, whose replicas have been deleted since. Each
 shard's footer describes its whole stripe, so the stripe is recorded again and the files are pointed at it. A block
-that the metadata does not know goes to /lost+found first.
+that the metadata does not know is recovered first (moved_blocks.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
-from dfslib.model import BlockRef, NodeId
+from dfslib.model import BlockId, BlockRef, NodeId
 from dfslib.namenode.blocks.moving import move_to_shards
-from dfslib.namenode.history.snapshots.engine import change_tree
+from dfslib.namenode.recovery.restore.moved_blocks import recover_blocks
 from dfslib.tree import extents, records, stripes
 from dfslib.tree.fsck.lost_found import FoundBlock, adopt
 from dfslib.tree.transactions.engine import ReadTxn, Txn
-from dfslib.wire.stripes import Stripe, find_label, own_origins
+from dfslib.wire.stripes import Stripe, find_label
 
 GATHER_S: Final = 30.0
 """How long too few shards of a stripe wait for the other datanodes' reports, before each is recovered by itself."""
@@ -67,23 +67,26 @@ def _is_complete(txn: ReadTxn, found: FoundStripe) -> bool:
     return len(stored) >= stripe.data and not stored.issuperset(range(stripe.data))
 
 
-def recover(txn: Txn, found: FoundStripe, now_ns: int) -> int:
-    """Record the shards of a stripe whose source cannot be read, and return how many blocks went to /lost+found."""
+def recover(txn: Txn, found: FoundStripe, lost: Collection[BlockId], now_ns: int) -> int:
+    """Record the shards of a stripe whose source cannot be read, and return how many blocks went to /lost+found.
+
+    `lost` are the unreadable blocks from which that source was packed or compacted.
+    """
     stripe, source = found.stripe, records.find_block(txn, found.stripe.source)
     if stripes.find_stripe(txn, stripe.id) is not None:
         return sum(adopt(txn, one, now_ns) for one in found.shards.values())  # only adds holders
     if source is not None and (source.size, source.crc32c) != (stripe.size, stripe.crc32c):
-        return _adopt_data(txn, stripe, found.shards, now_ns)
+        return _adopt_data(txn, found, lost, now_ns)
     if _is_complete(txn, found):
         whole = BlockRef(stripe.source, stripe.size, stripe.crc32c, ())
         origins = next(iter(found.shards.values())).origins
-        count = _adopt(txn, [FoundBlock(whole, origins)], now_ns)
+        count = recover_blocks([FoundBlock(whole, origins)], lost, now_ns, txn)
         holders = [found.shards[at].ref.nodes if at in found.shards else () for at in range(len(stripe.shards))]
         stripes.add_stripe(txn, stripe, holders)
         move_to_shards(txn, stripe, range(stripe.data))
         return count
     if source is None:
-        return _adopt_data(txn, stripe, found.shards, now_ns)
+        return _adopt_data(txn, found, lost, now_ns)
     data = [index for index in found.shards if index < stripe.data]
     for index in data:
         extents.add_block(txn, found.shards[index].ref)
@@ -92,12 +95,7 @@ def recover(txn: Txn, found: FoundStripe, now_ns: int) -> int:
     return 0
 
 
-def _adopt_data(txn: Txn, stripe: Stripe, shards: Mapping[int, FoundBlock], now_ns: int) -> int:
-    """Put the data shards into /lost+found as ordinary blocks."""
-    data = [one for index, one in shards.items() if index < stripe.data]
-    return _adopt(txn, [one._replace(origins=own_origins(one.ref.block, one.origins)) for one in data], now_ns)
-
-
-def _adopt(txn: Txn, found: Sequence[FoundBlock], now_ns: int) -> int:
-    """Create the blocks' files. Unlike moving bytes to shards, that is a change which snapshots must not see."""
-    return change_tree(lambda tree: sum(adopt(tree, one, now_ns) for one in found), txn)
+def _adopt_data(txn: Txn, found: FoundStripe, lost: Collection[BlockId], now_ns: int) -> int:
+    """Recover the data shards as ordinary blocks."""
+    data = [one for index, one in found.shards.items() if index < found.stripe.data]
+    return recover_blocks(data, lost, now_ns, txn)
