@@ -610,15 +610,19 @@ def test_the_whole_cluster_burns(make_cluster, tmp_path):
         change(random, first)
     with HttpNameNode(burned.url, token=tokens[burned]) as source:
         source.put(first, "/team", archive=True)
+        source.set_quota("/team", 1 << 30)
     follow("# to a local disk", burned)
+    follow("config export", burned)
     burned.stop()
     shutil.rmtree(burned.folder)
     with HttpNameNode(offsite.url, token=tokens[offsite]) as copy:
         saved = [one.name for one in copy.snapshots("/home-site") if one.name.startswith("sync-")][-1]
         copy.rm("/home-site/team", recursive=True)  # as if a later run had been cut short
     for number, marker in enumerate(("# from the disk", "# from the other cluster")):
-        follow(marker, new)
-        with HttpNameNode(new.url, token=tokens[new]) as restored:
+        for step in ("--stage before", marker, "# after the files"):
+            follow(step, new)
+        with HttpNameNode(new.url, token=tokens[burned]) as restored:
+            assert restored.project_of("/team").max_bytes == 1 << 30
             restored.get("/team", Path(tmp_path, str(number)), archive=True)
             assert restored.fsck().healthy
             for entry in restored.ls():

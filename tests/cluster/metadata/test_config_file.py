@@ -126,9 +126,9 @@ def rebuilt(tmp_path_factory):
             sides.append(SimpleNamespace(cluster=cluster, token=token, dfs=dfs, gateway=gateway))
         old, new = sides
         made, copy, file = fill(old), folder / "copy", folder / "config.json"
+        synced = run(old.cluster, old.token, "sync", "-a", "--snapshot", "--delete", "--json", "dfs:/", copy)
         for side, *arguments in (
-            (old, "sync", "-a", "--snapshot", "--delete", "dfs:/", copy),
-            (old, "config", "export", file),
+            (old, "config", "export", file, "--snapshot", json.loads(synced.stdout)["snapshot"]),
             (new, "config", "import", file, "--stage", "before"),
             (new, "sync", "-a", copy, "dfs:/"),
             (new, "config", "import", file),
