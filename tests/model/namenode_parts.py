@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -50,6 +51,7 @@ from dfslib.transfer import block_source
 from dfslib.tree import records
 from dfslib.tree.create import make_root
 from dfslib.wire.messages import BlockBody, HeartbeatRequest, JoinRequest
+from dfslib.wire.routes import HEADER_CRC32C
 from tests.fixtures.blocks import block_context, block_writer
 from tests.fixtures.memory_engine import MemoryEngine
 
@@ -168,6 +170,16 @@ class Parts:
                 yield data[start:end]
                 return
         raise NotFound(f"block {format_block(block)} is on no datanode")
+
+    # As the aiohttp session of transfer.block_source.describe_block. These blocks have no origins.
+
+    @asynccontextmanager
+    async def head(self, url: str, **_more: object) -> AsyncIterator[SimpleNamespace]:
+        await self.turns()
+        node, _, block = url.partition("blocks/")
+        data = self._at(node).blocks.get(BlockId(int(block, 16)))
+        headers = {HEADER_CRC32C: f"{crc32c(data or b''):08x}"}
+        yield SimpleNamespace(status=404 if data is None else 200, content_length=len(data or b""), headers=headers)
 
     def _at(self, url: str) -> FakeDatanode:
         return next(node for node in self.nodes.values() if node.url == url)
