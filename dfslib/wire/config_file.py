@@ -74,6 +74,11 @@ def path_names(text: str) -> Names:
     return names
 
 
+def fits(description: Description | None, parts: PartList | None) -> bool:
+    """Return whether an import could store these. S3 makes none that are larger, but a mount can."""
+    return len(msgspec.json.encode(description)) <= _DESCRIPTION_MAX and (not parts or len(parts.sizes) <= _PARTS_MAX)
+
+
 class _Strict(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     pass
 
@@ -111,7 +116,7 @@ class SavedUser(_Strict, frozen=True):
     directories: tuple[str, ...] = ()
     disabled: bool = False
     password_hash: Text = ""
-    oidc: tuple[Text, Text] | None = None
+    oidc: tuple[str, str] | None = None
     link_digest: Digest = b""
     link_expires_s: Number = 0
 
@@ -218,7 +223,7 @@ class SavedVolume(_Strict, frozen=True):
     definitions: str
     name: str
     options: VolumeOptions
-    created_ns: Number
+    created_ns: Annotated[int, Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
     prepared: bool = False
     removed_ns: Number = 0
 
@@ -253,7 +258,7 @@ class SavedFile(AtPath, frozen=True):
     immutable: bool = False
     s3: Description | None = None
     parts: PartList | None = None
-    public_as: Annotated[str, Meta(max_length=16 << 10)] = ""
+    public_as: Annotated[str, Meta(max_length=64 << 10)] = ""
     version: SavedVersion | None = None
     lock: SavedLock | None = None
 
@@ -263,10 +268,8 @@ class SavedFile(AtPath, frozen=True):
             path_names(self.public_as)
         if self.size is None and (self.immutable or self.parts or self.version or self.lock or self.public_as):
             raise ValueError("a file needs its size")
-        if self.s3 is not None and len(msgspec.json.encode(self.s3)) > _DESCRIPTION_MAX:
-            raise ValueError(f"an object's headers and tags can have at most {_DESCRIPTION_MAX} bytes")
-        if self.parts is not None and len(self.parts.sizes) > _PARTS_MAX:
-            raise ValueError(f"an object can have at most {_PARTS_MAX} parts")
+        if not fits(self.s3, self.parts):
+            raise ValueError(f"an object can have at most {_DESCRIPTION_MAX} bytes of metadata, and {_PARTS_MAX} parts")
 
     @property
     def precedes_files(self) -> bool:

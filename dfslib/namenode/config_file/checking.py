@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from decimal import Decimal
 from typing import Final, TypeVar
 
 from argon2 import extract_parameters
@@ -160,5 +161,6 @@ def _check_schedule(schedule: saved.SavedSchedule) -> None:
 
 def _check_volume(volume: saved.SavedVolume) -> None:
     _require(volume_id(volume.name, volume.definitions).definitions == volume.definitions, "its path is not plain")
-    is_plain = parse_options(volume.options.as_text()).subdir == volume.options.subdir
+    timeout = {} if volume.options.timeout is None else {"timeout": f"{Decimal(str(volume.options.timeout)):f}"}
+    is_plain = parse_options(volume.options.as_text() | timeout).subdir == volume.options.subdir
     _require(is_plain and volume.options.subdir is not None, "it needs a plain subdir")

@@ -291,6 +291,9 @@ def _file(txn: _Moment, attr: Attr, names: Names, parent: _Visit | None) -> save
     if replication is None and not (marks or attr.is_team or attr.immutable or attr.lock or is_object):
         return None
     description = descriptions.describe(txn, attr) if is_object or descriptions.OBJECT in marks else None
+    parts = None if description is None or attr.is_dir else descriptions.find_parts(txn, attr, description)
+    if not saved.fits(description, parts):
+        description = parts = None
     common = path_text(names), replication, attr.is_team, PRIVATE in marks, descriptions.IMPLICIT in marks
     if attr.is_dir:
         return saved.SavedFile(*common, s3=description)
@@ -303,7 +306,7 @@ def _file(txn: _Moment, attr: Attr, names: Names, parent: _Visit | None) -> save
         mtime_ns=attr.mtime_ns,
         immutable=attr.immutable,
         s3=description,
-        parts=None if description is None else descriptions.find_parts(txn, attr, description),
+        parts=parts,
         public_as=encode_path(b"/" + public) if public and is_public else "",
         version=None if parent.versioned is None else _version(txn, attr, parent.versioned, names[-1]),
         lock=None if attr.lock is None else saved.SavedLock(attr.lock.mode, attr.lock.until_us, attr.lock.has_hold),

@@ -268,6 +268,16 @@ def test_export_describes_the_files_of_a_snapshot(make_cluster):
             exported(dfs, "missing")
 
 
+def test_odd_values_of_clients_can_be_exported_and_imported(make_cluster):
+    with HttpNameNode(make_cluster(0).url) as dfs:
+        assert call(dfs.url, "PUT", "/volumes/hasty?timeout=0.00001").status == 201
+        dfs.mkdir("/marker")
+        description = {"etag": "0" * 32, "tags": {"long": "x" * 65_000}}
+        stored = {"ino": 0, "version": 0, "size": 0, "mtime_ns": 0, "s3": description}
+        dfs.setxattr("/marker", "user.dfs.object", json.dumps(stored).encode())
+        assert imported(dfs, exported(dfs)).skipped == []
+
+
 def test_large_file_is_imported_in_parts_into_an_open_cluster(make_cluster, tmp_path, monkeypatch):
     monkeypatch.setattr("dfslib.client.config_files._PART_BYTES", 50_000)
     source = tmp_path / "tree"

@@ -117,9 +117,12 @@ KINDS: Final = {
 
 def check_config(config: BucketConfig) -> None:
     """Raise InvalidArgument if no bucket could have this configuration. Its policy is not checked."""
-    for part in (*(config.cors or ()), config.object_lock, config.lifecycle and config.lifecycle.with_ids()):
-        if part is not None:
-            part.check()
+    for rule in config.cors or ():
+        rule.check()
+    if config.object_lock is not None:
+        config.object_lock.check()
+    if config.lifecycle is not None:
+        config.lifecycle.with_ids().check()
     check_tags(config.tags or {})
     if config.encryption not in (None, AES256):
         raise InvalidArgument(f"the encryption algorithm must be {AES256}")
