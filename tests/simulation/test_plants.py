@@ -43,7 +43,7 @@ _STARTS = {
     "stale-leader": ("group", 8),
     "unchecked-reads": ("any", 54),
     "unclaimed-locks": ("locks", 5),
-    "unfollowed-log": ("restores", 24),
+    "unfollowed-log": ("restores", 36),
     "untold-commits": ("watchers", 4),
 }
 """The trial and the seed that last found each plant. The search starts there, and goes on if the code has changed."""
