@@ -39,6 +39,8 @@ def of(kind: inspect.Type) -> st.SearchStrategy[Any]:
             return BYTES
         case inspect.StrType():
             return st.sampled_from(["", "a", "f" * 32, "x:1"])
+        case inspect.DateType():
+            return st.dates()
         case inspect.NoneType():
             return st.none()
         case inspect.EnumType():
