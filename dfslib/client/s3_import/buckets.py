@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from dfslib.client.parallel import Tally, Workers
 from dfslib.client.s3_import.keys import Keys
-from dfslib.client.s3_import.listing import Bucket, files_and_directories_apart, pairs
+from dfslib.client.s3_import.listing import Bucket, files_and_directories_apart, pairs, with_hiding_keys
 from dfslib.client.s3_import.objects import Objects
 from dfslib.client.s3_import.report import (
     ImportIncomplete,
@@ -120,7 +120,7 @@ def _import_bucket(dfs: Cluster, source: Bucket, target: Bucket, options: Import
         if options.progress is not None:
             measuring.submit(partial(_measure, source, tally))
         with Workers(options.jobs, tally) as workers:
-            for pair in files_and_directories_apart(pairs(source, target)):
+            for pair in files_and_directories_apart(with_hiding_keys(pairs(source, target))):
                 if pair is None:
                     workers.drain()
                 else:

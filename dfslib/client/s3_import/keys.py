@@ -38,6 +38,11 @@ class Keys:
 
         def attempt(is_retry: bool) -> None:
             key = pair.key
+            if pair.hidden_by and any(map(self._is_hidden, reversed(pair.target))):
+                reason = f"the source hides it, and any new keys beside it, behind `{pair.hidden_by}`"
+                self._reporter.problem(ImportProblem(self._source.name, f"{reason}: remove that key's versions", key))
+                self.is_behind = True
+                return
             self._run(Pair(key, self._source.history(key), self._target.history(key)) if is_retry else pair, settled)
 
         try:
@@ -176,7 +181,9 @@ class Keys:
         if extra and self._options.delete:
             present = {one.id for one in self._source.history(extra[0].key)}
             for version in extra:
-                if version.id not in present and (present or not self._is_hidden(version)):
+                if not present and self._is_hidden(version):
+                    self._problem(version, "the source has it, but does not list it; it is not deleted")
+                elif version.id not in present:
                     self._tally.check()
                     self._target.call("delete_object", **self._target.address(version))
                     self._reporter.count(deleted=1)
@@ -192,9 +199,7 @@ class Keys:
         except Refused as error:
             if error.status not in (400, 404, 405):  # for a foreign id, a missing version and a delete marker
                 raise
-            if error.status != 405:
-                return False
-        self._problem(version, "the source has it, but does not list it; it is not deleted")
+            return error.status == 405
         return True
 
     def _pass(self, version: Version) -> None:

@@ -35,11 +35,15 @@ class Version(NamedTuple):
 
 
 class Pair(NamedTuple):
-    """The versions of a key at the source and in DFS, oldest first."""
+    """The versions of a key at the source and in DFS, oldest first.
+
+    If only DFS lists the key, `hidden_by` may be a key of the source that is one of its directories.
+    """
 
     key: str
     source: list[Version]
     target: list[Version]
+    hidden_by: str = ""
 
     @property
     def is_live(self) -> bool:
@@ -151,6 +155,19 @@ def pairs(source: Bucket, target: Bucket) -> Iterator[Pair]:
     while ahead is not None:
         yield Pair(ahead[0].key, [], ahead)
         ahead = next(targets, None)
+
+
+def with_hiding_keys(listed: Iterable[Pair]) -> Iterator[Pair]:
+    """Fill in `hidden_by`. MinIO leaves `a/b` out of its listings while `a` has a version or a delete marker."""
+    above: list[str] = []  # each is a prefix of the next
+    for pair in listed:
+        while above and not pair.key.startswith(above[-1]):
+            above.pop()
+        if pair.source:
+            above.append(pair.key)
+            yield pair
+        else:
+            yield pair._replace(hidden_by=next((key for key in above if pair.key.startswith(f"{key}/")), ""))
 
 
 def files_and_directories_apart(listed: Iterable[Pair]) -> Iterator[Pair | None]:

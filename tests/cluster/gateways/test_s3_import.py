@@ -462,6 +462,40 @@ def test_objects_that_minio_hides_behind_a_file_are_not_deleted(world, versioned
     assert move.new.listed() == ["a/1"]
 
 
+def test_copied_keys_that_minio_now_hides_behind_a_delete_marker_are_a_problem(world):
+    move = Move(world, versioned=True)
+    for key in ("a/1", "a/deep/2", "a.txt"):
+        move.old.put(key, b"data")
+    move.run()
+    hiding = [move.old.put("a", b"")["VersionId"], move.old.delete_object(Key="a")["VersionId"]]
+    move.old.delete_object(Key="a", VersionId=hiding[0])
+    move.old.put("a/new", b"data")
+    for options in ({}, {"check": True}):
+        assert sorted(one.partition(": the source hides it")[0] for one in move.problems(**options)) == [
+            "/a/1", "/a/deep/2",
+        ]  # fmt: skip
+    move.old.delete_object(Key="a", VersionId=hiding[1])
+    move.run(delete=True)
+    move.assert_same()
+
+
+def test_the_owner_of_the_bucket_can_change_what_was_imported(world):
+    move = Move(world, versioned=True)
+    first = move.old.put("a/b/file", b"1")["VersionId"]
+    for key in ("a/b/file", "marker/", "pruned/file"):
+        move.old.put(key, b"")
+    put_in_parts(move.old, "a/parts", [100])
+    owner = move.new.with_key(world.dfs.create_s3_key(uid=4321, gid=4322))
+    move.new.create_bucket()
+    world.dfs.chown(owner.path, 4321, 4322)
+    assert move.run().copied == move.run(check=True).unchanged == 5
+    for key in ("a/b/file", "a/new", "a/parts", "marker/new"):
+        owner.put(key, b"2")
+    owner.delete_object(Key="a/b/file", VersionId=first)
+    owner.delete_object(Key="pruned/file")
+    assert not world.dfs.exists(f"{owner.path}/pruned")
+
+
 def test_only_the_import_needs_boto3(cluster):
     without = (
         "import sys; sys.modules['boto3'] = sys.modules['botocore'] = None; from dfslib.cli.starting import main; "

@@ -59,7 +59,7 @@ def operation_of(call: object, who: Principal) -> Operation:
             if call.lock is not None:
                 raise InvalidArgument("a key that ends in a slash is a directory, which has no versions to lock")
             copied = object_at(source.source) if isinstance(source, wire.Copied) else None
-            return changes.PutMarker(place_of(name, marker_or_new), description, acl, copied)
+            return changes.PutMarker(place_of(name, marker_or_new), description, acl, copied, call.original is not None)
         case wire.SetTags(name, tags):
             return changes.SetTags(object_at(name), tags)
         case wire.SetAcl(name, acl):

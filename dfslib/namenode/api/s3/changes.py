@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from dfslib.errors import Exists, InvalidArgument, NotEmpty, NotPermitted
 from dfslib.model import FileType, InodeId
 from dfslib.namenode.api.s3.configuration import configure
-from dfslib.namenode.operations.by_path.changes import PathOperation, find_target
+from dfslib.namenode.operations.by_path.changes import PathOperation, find_target, owner_of_import
 from dfslib.namenode.operations.by_path.literal import get_bucket
 from dfslib.namenode.operations.by_path.object_access import acl_of_copy, apply_acl, apply_directory_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
@@ -19,6 +19,7 @@ from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.scope import Scope
 from dfslib.security.modes import READ, SEARCH, may, require
 from dfslib.tree import buckets, object_index, records
+from dfslib.tree.attrs import set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, create
 from dfslib.tree.descriptions import OBJECT, describe, encode_description, is_marker
 from dfslib.tree.exports import require_entries
@@ -107,12 +108,15 @@ class PutMarker(PathOperation, frozen=True):
     description: Description
     acl: Acl | None = None
     source: ByPath | None = None
+    is_imported: bool = False
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         acl = self.acl if self.source is None else acl_of_copy(txn, self.acl, self.source)
-        parent, name, attr = find_target(txn, self.place, now_ns)
+        owner = owner_of_import(txn, self.place) if self.is_imported else None
+        parent, name, attr = find_target(txn, self.place, now_ns, owner)
         if attr is None:
             attr = create(txn, parent, name, DEFAULT_DIRECTORY, now_ns)
+            attr = attr if owner is None else set_attrs(txn, attr.ino, owner, now_ns)
             mark_prefixes(txn, attr.ino, InodeId(attr.ino - 1))
         if acl is not None:
             attr = apply_directory_acl(txn, attr, acl, now_ns)

@@ -25,7 +25,7 @@ from dfslib.model import Attr, FileType, InodeId, NodeId
 from dfslib.namenode.operations.by_path import versioned
 from dfslib.namenode.operations.by_path.contents import EMPTY, Assembled, Joined, Source, read_source
 from dfslib.namenode.operations.by_path.crossing import Mounts, Staged, move_across
-from dfslib.namenode.operations.by_path.literal import absolute
+from dfslib.namenode.operations.by_path.literal import absolute, get_bucket
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.object_access import acl_of_write, apply_acl
 from dfslib.namenode.operations.by_path.prefixes import mark_prefixes
@@ -156,11 +156,14 @@ class Put(Store, frozen=True, kw_only=True):
             if not isinstance(self.content, Joined) and self.original is None:  # a date may pass during an upload
                 require_future(self.lock.retention, now_ns)
             get_keeper().lock = self.lock
-        location = find_target(txn, self.place, now_ns) if self.parents else self.place.entry(txn)
+        owner = None if self.original is None else owner_of_import(txn, self.place)
+        location = find_target(txn, self.place, now_ns, owner) if self.parents else self.place.entry(txn)
         if self.locks is not None:
             self.locks.require_writable(txn, location)
         acl = acl_of_write(txn, self.acl, self.content)
         attr = write_file(txn, location, new, now_ns, replication=self.replication)
+        if owner is not None and location.attr is None:
+            attr = set_attrs(txn, attr.ino, owner, now_ns)
         if acl is not None:
             attr = apply_acl(txn, self.place.target, location._replace(attr=attr), acl, now_ns, is_written=True)
         if self.change != _NO_CHANGE:
@@ -338,8 +341,14 @@ def end_locks(txn: Txn, location: Location, locks: Locks | None) -> None:
             delete_lock(txn, lock)
 
 
-def find_target(txn: Txn, place: ByPath, now_ns: int) -> Location:
-    """Resolve a path, after creating the missing directories above it. In a bucket, those are prefixes."""
+def owner_of_import(txn: ReadTxn, place: ByPath) -> AttrChange:
+    """Return the owner for what an import creates: the bucket's, whose keys could not change the files of root."""
+    bucket = get_bucket(txn, place.target.bucket).attr
+    return AttrChange(uid=bucket.uid, gid=bucket.gid)
+
+
+def find_target(txn: Txn, place: ByPath, now_ns: int, owner: AttrChange | None = None) -> Location:
+    """Resolve a path, after creating the missing directories above it, for `owner`. In a bucket, those are prefixes."""
     try:
         return place.entry(txn)
     except NotFound as error:
@@ -347,6 +356,9 @@ def find_target(txn: Txn, place: ByPath, now_ns: int) -> Location:
             raise
     last_before = records.last_inode(txn)
     parent = make_directories(txn, absolute(txn, place.target)[:-1], now_ns)
+    directory = parent
+    while owner is not None and directory > last_before:
+        directory = set_attrs(txn, directory, owner, now_ns).parent
     if place.target.bucket is not None:
         mark_prefixes(txn, parent, last_before)
     return place.entry(txn)
