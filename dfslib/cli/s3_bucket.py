@@ -306,7 +306,8 @@ def _describe_policy(policy: str) -> list[str]:
     def listed(value: Any) -> list[Any]:
         return value if isinstance(value, list) else [value]
 
-    return [json.dumps(one, ensure_ascii=False) for one in listed(json.loads(policy)["Statement"])]
+    elements = {name.lower(): value for name, value in json.loads(policy).items()}
+    return [json.dumps(one, ensure_ascii=False) for one in listed(elements["statement"])]
 
 
 _DESCRIPTIONS: Final[dict[str, Callable[[Any], list[str]]]] = {

@@ -60,6 +60,7 @@ class BoundPolicy(msgspec.Struct, frozen=True, array_like=True):
     accounts: dict[str, int]
     keys: dict[str, str]
     closed_to: tuple[int, ...]
+    has_deny: bool = True
 
 
 class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
@@ -244,6 +245,8 @@ def put_settings(txn: Txn, ino: InodeId, settings: BucketSettings) -> None:
 
 
 def _index_policy(txn: Txn, ino: InodeId, bound: BoundPolicy | None) -> None:
+    """Record whether a bucket has a Deny. Every S3 call checks that, while only a refused one needs an Allow."""
+    bound = bound if bound is not None and bound.has_deny else None
     data = txn.get(keys.BUCKET_POLICIES)
     known = {} if data is None else _decode_policies(data)
     if known.get(ino) != (None if bound is None else bound.closed_to):
@@ -254,8 +257,8 @@ def _index_policy(txn: Txn, ino: InodeId, bound: BoundPolicy | None) -> None:
             txn.delete(keys.BUCKET_POLICIES)
 
 
-def has_policy(txn: ReadTxn, name: str) -> bool:
-    """Return whether there is a bucket with this name and a policy. Unless it is linked, this reads no inode."""
+def has_deny(txn: ReadTxn, name: str) -> bool:
+    """Return whether there is a bucket with this name and a Deny. Unless it is linked, this reads no inode."""
     if (data := txn.get(keys.BUCKET_POLICIES)) is None or not name.isascii():
         return False
     if txn.get(keys.bucket_link(name)) is not None:

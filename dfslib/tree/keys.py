@@ -65,7 +65,7 @@ have entries.
 | `Um` name           | gid             | one for each group |
 | `Ud` gid            | name            | the gid is or was that of this group, or with an empty name a primary gid |
 | `Uc`                | Counters        | the last user id, and the last uid or gid that was chosen automatically |
-| `Ub`                | ino: user ids   | the buckets with a policy, and the users it closes each to (buckets.py) |
+| `Ub`                | ino: user ids   | the buckets with a Deny, and the users that each is closed to (buckets.py) |
 | `L` id              | ShareRecord     | a share link; its token and its inode may be gone (shares.py) |
 | `M` parent name     | SharedName      | the file that links to this name give; `parent` may be gone |
 | `Bl` name           | inode number    | the directory that a bucket name is linked to; it may be gone (buckets.py) |

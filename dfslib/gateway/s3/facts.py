@@ -11,6 +11,7 @@ from dfslib.wire.objects import Facts
 from dfslib.wire.s3_actions import HEADER_FACTS, SECURE_TRANSPORT, SOURCE_IP
 
 _PROXY_HEADERS: Final = ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via")
+_DIRECTIVE: Final = "s3:x-amz-metadata-directive"
 
 
 def facts_of(request: Request) -> Facts:
@@ -19,11 +20,13 @@ def facts_of(request: Request) -> Facts:
     amazon = request.headers if form is None else form
     facts = {key: (amazon if key.startswith("s3:") else http.headers).get(name) for key, name in HEADER_FACTS.items()}
     kind = "POST" if form is not None else "REST-QUERY-STRING" if request.is_presigned else "REST-HEADER"
+    directive = facts[_DIRECTIVE]
     limit = query.get("max-keys", "")
     facts |= {
         SOURCE_IP: _address(request),
         SECURE_TRANSPORT: str(is_https(http)).lower(),
         "s3:authtype": kind if request.caller.key else None,
+        _DIRECTIVE: directive and directive.upper(),  # a copy accepts it in any letter case
         "s3:delimiter": query.get("delimiter"),
         "s3:max-keys": limit if limit.isascii() and limit.isdigit() else None,
     }

@@ -146,6 +146,16 @@ def test_a_public_prefix_can_be_read_but_not_listed(dfs, s3, run):
     assert json.loads(run("policy", "shop"))["Statement"] == [deny]
 
 
+def test_a_policy_in_lower_case_with_a_bom_and_crlf(dfs, s3, run):
+    allow = {"effect": "allow", "principal": "*", "action": "S3:getobject", "resource": "arn:aws:s3:::typed/a/*"}
+    text = "\ufeff" + json.dumps({"statement": [allow]}, indent=1).replace("\n", "\r\n")
+    dfs.create_bucket("typed", policy=text)
+    assert json.loads(s3("typed").get_bucket_policy()["Policy"]) == {"statement": [allow]}
+    assert "typed/a/*" in run("policy", "typed", "-", stdin=text.encode())
+    dfs.set_bucket_public("typed", prefix="b")
+    assert len(json.loads(dfs.bucket("typed").config["policy"])["Statement"]) == 2
+
+
 def test_the_command_sets_tags_cors_and_a_policy(s3, run):
     run("create", "site")
     assert "exists" in run("create", "site", status=1)

@@ -161,6 +161,57 @@ def test_allow_opens_nothing_that_its_author_cannot_read(bucket: Bucket, dfs: Ht
     assert refusal(bucket, f"/{bucket.name}/of-root") == refusal(bucket, f"/{bucket.name}/missing")
 
 
+def test_public_prefix_changes_neither_the_author_nor_the_principals(bucket: Bucket, dfs: HttpNameNode) -> None:
+    dfs.chown(bucket.path, 4321, 4321)
+    bucket.put("closed/file", b"x")
+    dfs.chmod(f"{bucket.path}/closed", 0o700)
+    owner, guest = bucket.with_key(dfs.create_s3_key(uid=4321)), stranger(bucket, dfs)
+    for key in ("a/file", "b/file"):
+        owner.put(key, b"x")
+    for_guest = statement("Allow", "GetObject", "*", to=guest.key.access_key)
+    set_policy(owner, statement("Allow", "GetObject", "closed/*"), for_guest)
+    dfs.revoke_token(guest.key.id)
+    for prefix in "ab":
+        dfs.set_bucket_public(bucket.name, prefix=prefix)
+    bucket.put_public_access_block(PublicAccessBlockConfiguration={"BlockPublicPolicy": True})
+    with pytest.raises(PermissionError, match="public access block"):
+        dfs.set_bucket_public(bucket.name, prefix="c")
+    dfs.set_bucket_public(bucket.name, public=False, prefix="a")
+    assert [unsigned(bucket, key) for key in ("closed/file", "a/file", "b/file")] == [403, 403, 200]
+
+
+def test_allow_of_root_does_not_open_a_closed_file_that_a_user_brings_in(bucket: Bucket, dfs: HttpNameNode) -> None:
+    outside = f"/outside-{bucket.name}"
+    dfs.mkdir(outside)
+    for name, uid in (("moved", 1234), ("linked", 0)):
+        dfs.write_bytes(f"{outside}/{name}", b"secret")
+        dfs.chown(f"{outside}/{name}", uid, uid)
+        dfs.chmod(f"{outside}/{name}", 0o600)
+    dfs.rename(f"{outside}/moved", f"{bucket.path}/moved")
+    dfs.ln(f"{outside}/linked", f"{bucket.path}/linked")
+    set_policy(bucket, statement("Allow", "GetObject PutObject PutObjectAcl", "*"))
+    for owner in (0, 4321):
+        dfs.chown(bucket.path, owner, owner)
+        bucket.put(f"own{owner}", b"x", ACL="private")
+        assert [unsigned(bucket, key) for key in ("moved", "linked", f"own{owner}")] == [403, 403, 200]
+    guest = stranger(bucket, dfs)
+    assert error_of(guest.put_object_acl, Key="moved", ACL="public-read") == DENIED
+    assert error_of(guest.copy_object, Key="copy", CopySource=f"{bucket.name}/moved") == DENIED
+
+
+def test_deny_covers_attributes_part_copies_and_any_spelling_of_a_directive(bucket: Bucket) -> None:
+    for key in ("secret", "open"):
+        bucket.put(key, b"data")
+    replacing = statement("Deny", "PutObject", "*", StringEquals={"s3:x-amz-metadata-directive": "REPLACE"})
+    set_policy(bucket, statement("Deny", "GetObject", "secret"), replacing)
+    assert error_of(bucket.get_object_attributes, Key="secret", ObjectAttributes=["ETag"]) == DENIED
+    part = bucket.begin("parts") | {"PartNumber": 1}
+    assert error_of(bucket.upload_part_copy, **part, CopySource=f"{bucket.name}/secret") == DENIED
+    copy = {"Key": "copy", "CopySource": f"{bucket.name}/open"}
+    assert error_of(bucket.copy_object, **copy, MetadataDirective="replace") == DENIED
+    bucket.copy_object(**copy)
+
+
 def test_conditions_on_the_request_and_on_tags(bucket: Bucket) -> None:
     bucket.put("a", b"x", Tagging="state=released")
     bucket.put("draft", b"x")

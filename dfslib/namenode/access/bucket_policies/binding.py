@@ -27,8 +27,8 @@ _ON_FILES: Final = frozenset({
 def bind(txn: ReadTxn, text: str, bucket: str, who: Principal, blocked: PublicAccessBlock) -> BoundPolicy:
     """Return the record for a policy that `who` sets. Raises MalformedPolicy, and AccessDenied if it is blocked."""
     statements = parse_policy(text, bucket)
-    if blocked.block_public_policy and any(one.is_public for one in statements):
-        raise AccessDenied("the bucket's public access block forbids a policy that allows everyone: change it first")
+    if any(one.is_public for one in statements):
+        require_public_policies(blocked)
     accounts, keys = {}, {}
     for name in sorted({name for one in statements for name in one.names or ()}):
         if (user := find_user_by_name(txn, name)) is not None:
@@ -40,12 +40,18 @@ def bind(txn: ReadTxn, text: str, bucket: str, who: Principal, blocked: PublicAc
     return bound_to(statements, bucket, grantor_of(who), accounts, keys)
 
 
+def require_public_policies(blocked: PublicAccessBlock) -> None:
+    """Raise AccessDenied if no new public statement is allowed."""
+    if blocked.block_public_policy:
+        raise AccessDenied("the bucket's public access block forbids a policy that allows everyone: change it first")
+
+
 def bound_to(
     statements: Sequence[Statement], bucket: str, grantor: Grantor, accounts: dict[str, int], keys: dict[str, str]
 ) -> BoundPolicy:
     """Return the record for a policy whose names stand for these users and keys."""
     closed_to = sorted({account for one in statements for account in _closed_by(one, accounts)})
-    return BoundPolicy(bucket, grantor, accounts, keys, tuple(closed_to))
+    return BoundPolicy(bucket, grantor, accounts, keys, tuple(closed_to), any(one.is_deny for one in statements))
 
 
 def grantor_of(who: Principal) -> Grantor:

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, FactsNeeded
-from dfslib.model import Attr, Rights
+from dfslib.model import Attr, Rights, User
 from dfslib.namenode.access.bucket_policies.conditions import EXISTING_TAG, REQUEST_TAG, TIMES, Fact, Unknown
 from dfslib.namenode.access.bucket_policies.document import Statement, parse_policy
 from dfslib.namenode.access.principals import of_account
@@ -21,6 +21,7 @@ from dfslib.namenode.operations.by_path.versioned import object_at
 from dfslib.namenode.operations.context import S3Call
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.scope import is_inside
+from dfslib.security.modes import READ, may
 from dfslib.tree import buckets
 from dfslib.tree.buckets import Bucket, BucketSettings, Grantor
 from dfslib.tree.descriptions import describe
@@ -36,6 +37,12 @@ _OF_PUBLIC_BUCKET: Final = frozenset({
 _OF_WRITABLE_BUCKET: Final = frozenset({Action.PUT_OBJECT, Action.DELETE_OBJECT, Action.ABORT_MULTIPART_UPLOAD})
 _WITH_WRITE: Final = frozenset({Action.PUT_OBJECT_ACL, Action.PUT_OBJECT_TAGGING})
 _OF_POLICY: Final = frozenset({Action.GET_BUCKET_POLICY, Action.PUT_BUCKET_POLICY, Action.DELETE_BUCKET_POLICY})
+_IMPLIED: Final = {
+    Action.LIST_BUCKET_VERSIONS: Action.LIST_BUCKET,
+    Action.GET_OBJECT_ATTRIBUTES: Action.GET_OBJECT,
+}
+"""For an action, the one whose Deny covers it too, because it shows the same."""
+_ON_EXISTING: Final = (wire.Find, wire.SetAcl, wire.SetTags)
 _OF_FIRST_CALL: Final = frozenset(key for key in HEADER_FACTS if key.startswith("s3:")) - {"s3:x-amz-copy-source"}
 """Headers that only the request which begins a multipart upload has."""
 
@@ -44,7 +51,7 @@ def require_not_denied(txn: ReadTxn, s3: S3Call, who: Principal, wall_ns: Callab
     """Raise AccessDenied if a policy denies a call, or the reading of its source. Raises FactsNeeded."""
     source = wire.source_of(s3.call)
     for call in (s3.call,) if source is None else (s3.call, wire.Find(source)):
-        if buckets.has_policy(txn, call.name.bucket):
+        if buckets.has_deny(txn, call.name.bucket):
             bucket = buckets.find_bucket(txn, call.name.bucket)
             assert bucket is not None
             if action := _Request(txn, bucket, s3.caller, call, who, wall_ns()).denied_action():
@@ -60,10 +67,10 @@ def granted(txn: ReadTxn, s3: S3Call, signer: Principal, now_ns: int) -> Princip
     if settings.bound is not None:
         if request.denied_action():
             return None
-        if request.is_allowed(is_final=s3.signer is not None) and (
-            who := _acting_as(txn, settings.bound.grantor, bucket, signer)
-        ):
-            return who
+        is_final = s3.signer is not None
+        if request.is_allowed(is_final=is_final) and (who := _acting_as(txn, settings.bound.grantor, bucket, signer)):
+            is_from_root = is_final and who.user is None and isinstance(s3.call, _ON_EXISTING)
+            return None if is_from_root and _is_foreign(txn, request.file, bucket) else who
     if settings.blocked.ignore_public_acls:
         return None
     if settings.is_public:
@@ -93,6 +100,17 @@ def _acting_as(txn: ReadTxn, grantor: Grantor, bucket: Bucket, signer: Principal
     if who is None or not who.scope.contains(bucket.path):
         return None
     return Principal(signer.token, Rights.WRITE, who.scope, who.user, account_name=signer.account_name)
+
+
+def _is_foreign(txn: ReadTxn, file: Attr | None, bucket: Bucket) -> bool:
+    """Return whether a file is closed to the bucket's owner, or is closed and may have been linked into the bucket.
+
+    A user can move or link a file without the right to read it, so root's Allow must not open such a file.
+    """
+    if file is None or may(ANYONE, file, READ):
+        return False
+    owner = User(buckets.owner_below(txn, bucket.attr).uid, bucket.attr.gid)
+    return (file.nlink > 1 and not file.is_dir) or not may(owner, file, READ)
 
 
 def _actions_of(call: wire.Named, action: Action) -> Iterator[Action]:
@@ -151,7 +169,7 @@ class _Request:
 
     def denied_action(self) -> Action | None:
         """Return an action that is denied, if any. A version id or a listing of versions evades no plain Deny."""
-        plain = Action.LIST_BUCKET if self.action is Action.LIST_BUCKET_VERSIONS else self.action
+        plain = _IMPLIED.get(self.action, self.action)
         actions = self.actions if plain in self.actions else (*self.actions, plain)
         return next((action for action in actions if self._matches(action, is_deny=True)), None)
 

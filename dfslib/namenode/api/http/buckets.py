@@ -21,7 +21,7 @@ from dfslib.namenode.access.bucket_policies.decisions import has_public_policy
 from dfslib.namenode.api.http.files.parsing import to_of
 from dfslib.namenode.api.s3 import public_prefixes
 from dfslib.namenode.api.s3.changes import CreateBucket, DeleteBucket
-from dfslib.namenode.api.s3.configuration import Configure, GetConfig, configure
+from dfslib.namenode.api.s3.configuration import Configure, GetConfig
 from dfslib.namenode.operations.by_path.changes import PathOperation
 from dfslib.namenode.operations.by_path.literal import absolute, any_entry, get_bucket, place_of
 from dfslib.namenode.operations.by_path.paths import Paths
@@ -65,17 +65,11 @@ class _SetPublic(PathOperation, frozen=True):
 
     is_public: bool
     prefix: str | None
-    who: Principal
 
     def run(self, txn: Txn, now_ns: int) -> Done:
         bucket = _get(txn, self.place.target.bucket or "")
-        policy = old = buckets.get_settings(txn, bucket.attr.ino).config.policy
-        if not self.is_public:
-            policy = public_prefixes.without_prefix(old, bucket.name, self.prefix)
-        elif self.prefix is not None:
-            policy = public_prefixes.with_prefix(old, bucket.name, self.prefix)
-        if policy != old:
-            configure(txn, bucket, ["policy"], BucketConfig(policy=policy), self.who, now_ns)
+        if self.prefix is not None or not self.is_public:
+            public_prefixes.set_prefix(txn, bucket, self.prefix, is_public=self.is_public)
         if self.prefix is not None:
             return Done(None)
         return Done(buckets.set_public(txn, bucket, now_ns, is_public=self.is_public))
@@ -222,7 +216,7 @@ class BucketRoutes:
 
         await self._paths.recall(principal_of(request), [TreePath((BUCKETS, name.encode()))])
         self._engine.read(partial(_get, name=name))
-        change = _SetPublic(place_of(Name(name), any_entry), is_public, prefix, principal_of(request))
+        change = _SetPublic(place_of(Name(name), any_entry), is_public, prefix)
         await self._service.run(change, _context(request, b""))
         body = self._engine.read(lambda txn: _body(txn, _get(txn, name)))
         what = f"{'bucket' if prefix is None else 'prefix'} made {'public' if is_public else 'private'}"

@@ -81,10 +81,10 @@ def _check_encryption(_: Txn, change: Configuring) -> None:
 
 
 def _apply_policy(txn: Txn, change: Configuring) -> None:
-    text, ino = change.new.policy, change.bucket.attr.ino
+    text, ino = change.new.policy and change.new.policy.removeprefix("\ufeff"), change.bucket.attr.ino
     settings = buckets.get_settings(txn, ino)
     bound = None if text is None else bind(txn, text, change.bucket.name, change.who, settings.blocked)
-    buckets.put_settings(txn, ino, replace(settings, bound=bound))
+    buckets.put_settings(txn, ino, replace(settings, config=replace(settings.config, policy=text), bound=bound))
 
 
 def _apply_object_lock(_: Txn, change: Configuring) -> None:
