@@ -28,7 +28,8 @@ from dfslib.wire.offsite import OffsiteJob, OffsiteRun, OffsiteStatus, Task, che
 
 log = logging.getLogger("dfs.offsite")
 
-_POLL_S: Final = 5.0
+_POLL_S: Final = 15.0
+"""Each request is a line in the audit log."""
 _SNAPSHOT_TTL_S: Final = 90 * 86_400
 """Longer than any first backup. It matters only if the namenode has missed the snapshot of an interrupted run."""
 _RESTORE: Final = ".restore"
@@ -125,9 +126,8 @@ class OffsiteRunner:
 
     def run_due(self, names: Collection[str] = ()) -> None:
         """Run the tasks that are due, of these jobs or of all. A failed task is logged and reported to the namenode."""
-        for name in [one.job.name for one in self._namenode.offsite_jobs() if not names or one.job.name in names]:
-            for task in Task:
-                status = self._namenode.offsite_job(name)
+        for name, status in {one.job.name: one for one in self._namenode.offsite_jobs()}.items():
+            for task in Task if not names or name in names else ():
                 if (due_ns := status.tasks[task].due_ns) is None or due_ns > time.time_ns():
                     continue
                 try:
@@ -137,6 +137,7 @@ class OffsiteRunner:
                     is_taken = error.errno in (errno.ETXTBSY, errno.ESTALE)  # by another runner
                     level = logging.DEBUG if is_taken else logging.ERROR
                     log.log(level, event(f"{task} failed", job=name, reason=error.strerror or error))
+                status = self._namenode.offsite_job(name)  # a backup makes a prune due
 
     def run_forever(self, names: Collection[str] = ()) -> NoReturn:
         """Run the tasks of these jobs, or of all, whenever they are due. It waits out outages of the cluster."""
