@@ -1,5 +1,5 @@
 # One image for every part of DFS: namenode, datanode, S3 gateway, command line, mount.
-ARG BASE_IMAGE=python:3.12-slim-bookworm
+ARG BASE_IMAGE=python:3.12-slim-trixie
 
 FROM ${BASE_IMAGE} AS build
 # One virtual environment, exactly as locked. The final image omits pip, compilers, source maps, syntax colouring,
@@ -19,6 +19,9 @@ RUN ln -s ../app/dfs.py /opt/dfs/bin/dfs \
     && /opt/dfs/bin/python -m compileall -q --invalidation-mode unchecked-hash /opt/dfs/lib /opt/dfs/app
 
 FROM ${BASE_IMAGE}
+# For off-site backups, which need restic 0.17 or later: Debian 13 has it. ssh is for repositories on SFTP.
+RUN apt-get update && apt-get install -y --no-install-recommends restic openssh-client \
+    && rm -r /var/lib/apt/lists/* && apt-get clean
 RUN groupadd --gid 8180 dfs && useradd --uid 8180 --gid dfs --no-create-home --home-dir /data --shell /usr/sbin/nologin dfs \
     && mkdir /data /run/dfs && chown dfs:dfs /data /run/dfs
 COPY --from=build /opt/dfs /opt/dfs

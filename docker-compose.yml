@@ -22,7 +22,7 @@ services:
     build:
       context: .
       args:
-        BASE_IMAGE: ${BASE_IMAGE:-python:3.12-slim-bookworm}
+        BASE_IMAGE: ${BASE_IMAGE:-python:3.12-slim-trixie}
     environment:
       DFS_NODE_CLASS: name_node.NameNode
       # Datanodes join here without a secret or an approval. NEVER publish this port.

@@ -26,7 +26,7 @@ from docker import DockerClient
 from tests.cluster.harness.real_cluster import ROOT, wait_until
 from tests.deadline import DEADLINE_S
 
-BASE = "dfs-test-base:bookworm"
+BASE = "dfs-test-base:trixie"
 IMAGE = "dfs-test:latest"
 LONG_S = 10 * DEADLINE_S
 """For what fetches packages or makes an image: minutes, on a slow machine with a slow network."""
@@ -136,7 +136,7 @@ def make_base() -> None:
         root = Path(folder, "root")
         mirror = os.environ.get("DEBIAN_MIRROR", _DEBIAN)
         packages = "--include=python3,python3-venv,ca-certificates"
-        run(["debootstrap", "--variant=minbase", packages, "bookworm", root, mirror])
+        run(["debootstrap", "--variant=minbase", packages, "trixie", root, mirror])
         shutil.rmtree(root / "var/cache/apt/archives")
         shutil.rmtree(root / "var/lib/apt/lists")
         if _CERTIFICATES.exists():

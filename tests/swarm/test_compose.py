@@ -15,8 +15,8 @@ from tests.cluster.harness.stranger import Stranger
 from tests.swarm import documents, engine
 from tests.swarm.compose import OVERLAYS, Project, files, project, settings
 
-_ADDED_BYTES_MAX = 105 << 20
-"""What the image may be larger than its base: the locked packages and the project take 95 MiB."""
+_ADDED_BYTES_MAX = 165 << 20
+"""What the image may be larger than its base: the locked packages, the project, restic and ssh take 158 MiB."""
 _COMPOSE = {"docker compose": "docker-compose"}
 """Whichever version of Compose is first in PATH."""
 

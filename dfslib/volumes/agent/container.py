@@ -93,22 +93,28 @@ def start(engine: DockerClient, wanted: Definition, disk: Disk) -> bool:
     return state == "running"
 
 
+def mounting_options(*mounts: Mount) -> dict[str, Any]:
+    """Return the host configuration of a container that mounts DFS, with these further mounts. It needs SYS_ADMIN too.
+
+    It is not `privileged`, which fails on a host that lacks any capability, as some nested ones do.
+    """
+    return {
+        "mounts": [*mounts, Mount(_READ_AHEAD, _READ_AHEAD, type="bind")],
+        "devices": ["/dev/fuse"],
+        "security_opt": ["apparmor=unconfined", "label=disable", "seccomp=unconfined"],
+        "network_mode": "host",  # no overlay network exists at boot
+        "pid_mode": "host",  # the plugin finds containers through /proc, and restic the owners of its locks
+        "uts_mode": "host",
+        "userns_mode": "host",
+    }
+
+
 def _create(engine: DockerClient, wanted: Definition) -> None:
     host: dict[str, Any] = engine.api.create_host_config(
         binds=wanted.binds,
-        mounts=[
-            Mount(str(layout.ENGINE_SOCKET), wanted.task.engine_socket, type="bind"),
-            Mount(_READ_AHEAD, _READ_AHEAD, type="bind"),
-        ],
-        # Not `privileged`, which fails on a host that lacks any capability, as some nested ones do.
+        **mounting_options(Mount(str(layout.ENGINE_SOCKET), wanted.task.engine_socket, type="bind")),
         cap_add=["SYS_ADMIN", "SYS_PTRACE"],  # to mount, and to read /proc for other users' processes
-        devices=["/dev/fuse"],
-        security_opt=["apparmor=unconfined", "label=disable", "seccomp=unconfined"],
-        network_mode="host",  # no overlay network exists at boot
-        pid_mode="host",  # the plugin finds and kills containers through /proc
         cgroupns="host",
-        uts_mode="host",
-        userns_mode="host",
         restart_policy={"Name": "always"},
         log_config=LogConfig(type="json-file", config={"max-size": "10m", "max-file": "3"}),
     )

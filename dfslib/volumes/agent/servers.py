@@ -74,7 +74,7 @@ def find_task(engine: DockerClient) -> Task:
     stack = next((f"{label}={own.labels[label]}" for label in STACK_LABELS if label in own.labels), None)
     state_volume = mounts.get(str(STATE), {}).get("Name")
     if stack is None or state_volume is None or str(ENGINE_SOCKET) not in mounts:
-        raise InvalidArgument("the volume agent must run as the service that deploy/volumes.yml defines")
+        raise InvalidArgument("this program must run as the service that its overlay in deploy/ defines")
     return Task(own.attrs["Image"], stack, state_volume, mounts[str(ENGINE_SOCKET)]["Source"])
 
 
