@@ -85,6 +85,11 @@ def new_lock(txn: Txn, configuration: LockConfiguration, wanted: NewLock, now_ns
     return with_retention(txn, ObjectLock(has_hold=wanted.has_hold), retention, now_ns, may_bypass=False)
 
 
+def is_renewed(lock: ObjectLock, default: LockConfiguration, now_ns: int) -> bool:
+    """Return whether a bucket's default locks a new version at least as strictly and as long as `lock` does."""
+    return not lock.has_hold and lock.mode is default.mode and lock.until_us * 1000 <= now_ns + default.length_ns
+
+
 def with_retention(txn: Txn, old: ObjectLock, new: Retention | None, now_ns: int, *, may_bypass: bool) -> ObjectLock:
     """Return a lock with another retention, or none. Raises as `require_unlocked` unless that only extends it."""
     end_ns = 0

@@ -6,7 +6,7 @@ file that has lost its last name is kept itself. One that lives on is copied, an
 
 An id never returns other bytes, so each write in place ends the current version. Programs write a file in many steps,
 and those states are *drafts*: one is kept only if it has lasted SETTLED_NS, or is deleted, replaced or emptied. A draft
-with a default retention is also kept if the next write changes or removes any of its bytes.
+with a default retention is also kept if the next write changes or removes any of its bytes, or gets a weaker lock.
 
 A removed directory is permanent while it holds versions, so that history finds them by path.
 """
@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from dfslib.errors import NotPermitted
 from dfslib.model import PATH_MAX, ROOT, Attr, FileType, InodeId, ObjectLock
-from dfslib.tree import buckets, keeping, keys, object_index, object_lock, records, versions
+from dfslib.tree import buckets, keeping, keys, lifecycle_queue, object_index, object_lock, records, versions
 from dfslib.tree.descriptions import describe, put_description
 from dfslib.tree.keeping import Keeper
 from dfslib.tree.lookup import is_below
@@ -228,28 +228,34 @@ class _Recorder:
         last = object_index.newest(txn, key) if old is None else object_index.current(txn, key, old.attr)
         time_ns = max(keeper.now_ns if original is None else original.time_ns, 1 if last is None else last.time_ns + 1)
         is_in_place = old is not None and new is not None and old.attr.ino == new.attr.ino
+        # Lifecycle rules count from this time, so a wall clock that is behind theirs must not age the old version.
+        ended_ns = max(time_ns, lifecycle_queue.get_clock(txn) * 10**9 if original is None else 0)
         if last is not None and old is None:
-            object_index.put(txn, key, replace(last, ended_ns=time_ns))
+            object_index.put(txn, key, replace(last, ended_ns=ended_ns))
         elif last is not None and old is not None:
             if is_null and last.id == NULL_VERSION:
                 object_index.destroy(txn, key, last)
-            elif is_in_place and self._is_overwritten(last, old.attr):
+            elif is_in_place and self._is_overwritten(key.bucket, last, old.attr):
                 self._set_lock(last.ino, None)  # the next draft gets its own
                 object_index.destroy(txn, key, last)
             else:
                 reason = Reason.DELETED if new is None else Reason.REPLACED
                 kept = self._keep(key, old, reason, last.time_ns)
-                object_index.put(txn, key, replace(last, ino=kept.id, ended_ns=time_ns, is_draft=False))
+                object_index.put(txn, key, replace(last, ino=kept.id, ended_ns=ended_ns, is_draft=False))
         if is_null and (null := object_index.find(txn, key, NULL_VERSION)) is not None:
             destroy_noncurrent(keeper, key, null)
         return self._begin(key, None if new is None else new.attr, time_ns, original, is_null, is_in_place)
 
-    def _is_overwritten(self, version: ObjectVersion, file: Attr) -> bool:
+    def _is_overwritten(self, bucket: InodeId, version: ObjectVersion, file: Attr) -> bool:
         """Return whether a write in place discards the version that it changes."""
-        if not version.is_draft or (file.lock is not None and not object_lock.has_only_gained_data(self._txn, file)):
+        txn, now_ns = self._txn, self._keeper.now_ns
+        if not version.is_draft:
             return False
-        is_recent = self._keeper.now_ns - version.time_ns < SETTLED_NS
-        return not file.size or (is_recent and file.ino not in self._keeper.emptied)
+        if file.lock is not None:
+            default = buckets.get_settings(txn, bucket).config.object_lock or LockConfiguration()
+            if not (object_lock.is_renewed(file.lock, default, now_ns) and object_lock.has_only_gained_data(txn, file)):
+                return False
+        return not file.size or (now_ns - version.time_ns < SETTLED_NS and file.ino not in self._keeper.emptied)
 
     def _begin(
         self, key: ObjectKey, file: Attr | None, time_ns: int, original: Original | None, is_null: bool,

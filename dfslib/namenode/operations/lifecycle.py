@@ -95,7 +95,8 @@ class Expire(Operation, frozen=True):
     def run(self, txn: Txn, now_ns: int) -> Done:
         self.expired.clear()
         if queue.first_walk(txn) is None:  # or a file in a directory that has just arrived would keep its age
-            batch = _Batch(txn, self.now_s, max(now_ns, self.now_s * 10**9), self.expired)
+            # A wall clock that is behind the stored one must not make new files old.
+            batch = _Batch(txn, self.now_s, max(now_ns, max(self.now_s, queue.get_clock(txn)) * 10**9), self.expired)
             for count, (due_s, subject) in enumerate(list(islice(queue.scan_due(txn, self.now_s), self.limit))):
                 if count + _DELETE_COST * len(self.expired) >= self.limit:
                     break

@@ -278,6 +278,46 @@ async def test_a_jump_of_the_wall_clock_expires_nothing(bucket):
 
 
 @in_a_bucket
+async def test_what_is_written_while_the_wall_clock_is_behind_does_not_expire_early(bucket):
+    await bucket.configure(versioning=Versioning.ENABLED)
+    bucket.now_ns -= 100 * DAY_NS
+    old = await bucket.put("old")
+    bucket.now_ns += 100 * DAY_NS
+    await bucket.set_rules(Rule(prefix="new", days=3), Rule(noncurrent_days=3))
+    await bucket.days(0)
+    bucket.now_ns -= 365 * DAY_NS
+    await bucket.put("new")
+    await bucket.put("old")
+    await bucket.days(0)
+    bucket.now_ns += 365 * DAY_NS
+    await bucket.days(3)
+    assert (bucket.listed(), old in bucket.entries()) == (["new", "old"], True)
+    await bucket.days(1)
+    assert (bucket.listed(), old in bucket.entries()) == (["old"], False)
+
+
+def test_an_append_cannot_weaken_the_default_retention_of_a_new_file():
+    for default in (
+        LockConfiguration(),
+        LockConfiguration(RetentionMode.COMPLIANCE, days=1),
+        LockConfiguration(RetentionMode.GOVERNANCE, years=2),
+    ):
+
+        async def story(bucket, default=default):
+            strict = LockConfiguration(RetentionMode.COMPLIANCE, years=1)
+            await bucket.configure(versioning=Versioning.ENABLED, object_lock=strict)
+            await bucket.make(b"log", b"one", bucket.top)
+            (retained,) = bucket.entries()
+            await bucket.configure(object_lock=default)
+            await bucket.write(bucket.look(wire.Find(named("log"))).attr.ino, b"two")
+            assert bucket.entries()[:-1] == [retained]
+            with pytest.raises(NotPermitted):
+                await bucket.call(wire.Delete(named("log", retained)))
+
+        in_a_bucket(story)()
+
+
+@in_a_bucket
 async def test_a_refused_deletion_does_not_block_the_others(bucket):
     def delete_object(txn, location, *arguments):
         if location.name == b"b":
