@@ -45,7 +45,8 @@ class Copy(msgspec.Struct, frozen=True, array_like=True, tag=85):
     """Copy a file, a symbolic link, or a directory without its members, together with its dead properties.
 
     With `staging`, an existing target is only checked. The copy gets that name in the target's directory instead, and
-    `created` is false. `mtime_ns` becomes the modification time of a copied file.
+    `created` is false; a versioned bucket may answer CrossesProjects. `mtime_ns` becomes the modification time of a
+    copied file.
     """
 
     name: Name

@@ -8,8 +8,9 @@ from collections.abc import AsyncGenerator, Sequence
 from typing import Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
-from dfslib.errors import DfsError, Exists, InvalidArgument, NameTooLong
+from dfslib.errors import CrossesProjects, DfsError, Exists, InvalidArgument, NameTooLong
 from dfslib.gateway.node import Cluster
 from dfslib.gateway.webdav import documents
 from dfslib.gateway.webdav.properties import pages
@@ -57,9 +58,15 @@ async def copy(cluster: Cluster, request: Request) -> web.Response:
     has_members = await _is_collection(cluster, request, is_listed=is_deep) and is_deep
     staging = _STAGING + cluster.uploads.new_nonce().hex().encode() if has_members else b""
     call = wire.Copy(request.name, request.guard, tree_name(target), may_overwrite, staging, request.mtime_ns())
-    written = await cluster.namenode.call(request.caller, call, Written, is_long=True)
+    try:
+        written = await cluster.namenode.call(request.caller, call, Written, is_long=True)
+    except CrossesProjects:  # a versioned bucket, which keeps the replaced files as versions
+        if not staging:
+            raise
+        call = replace(call, staging=b"")
+        written = await cluster.namenode.call(request.caller, call, Written, is_long=True)
     failures = []
-    if has_members and written.created:
+    if has_members and (written.created or not call.staging):
         failures = await _TreeCopy(cluster, request, target, target).run()
     elif has_members:
         failures = await _replace_tree(cluster, request, target, (*target[:-1], staging))

@@ -281,6 +281,20 @@ def test_a_file_that_only_grows_on_a_mount_is_one_retained_version(place):
     assert len(versions_of(bucket, "log")) == 3
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [2, 120])
+def test_a_webdav_copy_over_a_tree_makes_versions_of_its_own_keys_only(place, count):
+    bucket = place.bucket
+    for number in range(count):
+        bucket.put(f"source/inner/{number}", b"new")
+    enable(bucket, Mode="COMPLIANCE", Days=1)
+    old = bucket.put("target/inner/0", b"old")["VersionId"]
+    assert place.dav().transfer("COPY", "source", "target") == 204
+    assert len(bucket.listed(Prefix="target/inner/")) == count
+    assert (bucket.get("target/inner/0"), bucket.get("target/inner/0", VersionId=old)) == (b"new", b"old")
+    assert len(bucket.list_object_versions()["Versions"]) == 2 * count + 1
+
+
 def test_copying_with_times_works_on_a_mount(place, tmp_path):
     enable(place.bucket, Mode="COMPLIANCE", Days=1)
     (tmp_path / "file").write_bytes(DATA)

@@ -6,14 +6,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from dfslib.errors import Exists, NoSpace, NotPermitted
+from dfslib.errors import CrossesProjects, Exists, NoSpace, NotPermitted
 from dfslib.model import Attr, FileType
 from dfslib.namenode.api.webdav.queries import read_properties
 from dfslib.namenode.operations.by_path.changes import Copy, Overwrite, PathOperation, vacate
 from dfslib.namenode.operations.by_path.locks import Locks
 from dfslib.namenode.operations.by_path.replacing import copied_mode, copy_file
 from dfslib.security.modes import READ, WRITE, require
-from dfslib.tree import keys, records
+from dfslib.tree import keys, object_index, records
 from dfslib.tree.attrs import AttrChange, set_attrs
 from dfslib.tree.create import DEFAULT_DIRECTORY, NewInode, create
 from dfslib.tree.exports import require_entries
@@ -44,7 +44,8 @@ class CopyResource(Copy, frozen=True, kw_only=True):
     """Copy a file, a symbolic link, or a directory without its members, together with its dead properties.
 
     A file that is overwritten with a file keeps its locks, as in a PUT. With `staging`, an existing target is only
-    checked, and the copy gets that name beside it.
+    checked, and the copy gets that name beside it. That raises CrossesProjects in a versioned bucket, where each
+    staged file would leave a version.
     """
 
     locks: Locks
@@ -60,6 +61,8 @@ class CopyResource(Copy, frozen=True, kw_only=True):
         if old is not None and self.staging:
             require_entries(txn, old.ino)  # an export only looks empty
             self.locks.require_removable(txn, target, old)
+            if object_index.enclosing(txn, target.parent):
+                raise CrossesProjects("a copy cannot be staged in a versioned bucket: replace the target first")
             target = Location(target.parent, self.staging, None)
         elif is_replaced and self.overwrite is not Overwrite.NOTHING:
             self.locks.require_writable(txn, target)
