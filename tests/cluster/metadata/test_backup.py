@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -23,6 +24,7 @@ from dfslib.wire import session as wire
 from tests.children import child
 from tests.cluster.api.test_sessions import Client, file
 from tests.cluster.harness.real_cluster import AT_ONCE, ROOT, Cluster, MakeCluster, wait_until
+from tests.cluster.harness.s3_gateway import Bucket, error_of, running_gateway
 from tests.cluster.metadata.test_restore import detail, lose_namenode, metadata, wait_copied
 from tests.deadline import DEADLINE_S
 
@@ -78,6 +80,31 @@ def has_deferred_bytes(backup: Path) -> bool:
     with backup.open("rb") as content:
         read_header(content)
         return any(key.startswith(keys.DEFERRED) for frame in read_records(content) for key, _ in frame)
+
+
+@pytest.mark.slow
+def test_a_restore_keeps_noncurrent_versions_and_their_locks(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = make_cluster(1)
+    dfs = HttpNameNode(cluster.url)
+    key, contents = dfs.create_s3_key(), [os.urandom(2 << 20), b"small"]
+    done(cluster, "s3", "bucket", "create", "kept", "--compliance", "1d")
+    with running_gateway(cluster) as gateway:
+        bucket = Bucket(gateway, key, "kept")
+        ids = [bucket.put("dir/key", data)["VersionId"] for data in contents]
+        marker = bucket.delete_object(Key="dir/key")["VersionId"]
+    done(cluster, "backup", backup := tmp_path / "backup")
+    lose_all_metadata(cluster)
+    start_empty(cluster)
+    cluster.datanodes[0].start()
+    wait_until(lambda: re.search("datanode of cluster|no complete copy", detail(cluster)), "the datanode has come")
+    done(cluster, "restore", backup, "--yes")
+    cluster.wait_alive(1)
+    with running_gateway(cluster, "after") as gateway:
+        bucket = Bucket(gateway, key, "kept")
+        assert [bucket.get("dir/key", VersionId=one) for one in ids] == contents
+        assert [one["VersionId"] for one in bucket.list_object_versions()["DeleteMarkers"]] == [marker]
+        assert error_of(bucket.delete_object, Key="dir/key", VersionId=ids[0]) == (403, "AccessDenied")
+    assert dfs.fsck().problems == ()
 
 
 def test_all_metadata_is_lost_and_the_blocks_are_there(make_cluster: MakeCluster, tmp_path: Path) -> None:
