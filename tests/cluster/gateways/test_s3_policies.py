@@ -359,6 +359,17 @@ def test_deny_closes_the_bucket_to_its_user_in_other_interfaces(team: tuple[Buck
         assert ann.read_bytes(file) == bob.read_bytes(file) == admin.read_bytes(file) == b"data"
 
 
+def test_allow_ends_while_its_author_is_disabled(team: tuple[Bucket, HttpNameNode]) -> None:
+    bucket, admin = team
+    uid = admin.stat("/home/ann").uid
+    admin.chown(bucket.path, uid, uid)
+    set_policy(bucket.with_key(admin.create_s3_key(user="ann")), statement("Allow", "GetObject", "dir/*"))
+    admin.set_bucket_public(bucket.name, prefix="other")
+    for change, status in ((admin.disable_user, 403), (admin.enable_user, 200), (admin.remove_user, 403)):
+        change("ann")
+        assert unsigned(bucket, "dir/a") == status
+
+
 def test_allow_for_a_user_does_not_widen_a_narrower_key(team: tuple[Bucket, HttpNameNode]) -> None:
     bucket, admin = team
     set_policy(bucket, statement("Allow", "GetObject PutObject", "*", to="eve"))
