@@ -22,6 +22,7 @@ import msgspec
 from dfslib.client.results import Result
 from dfslib.offsite.restic import Restic, by_lines
 from dfslib.wire.offsite import Retention
+from dfslib.wire.undecodable import UNDECODABLE
 
 FILES: Final = "files"
 CONFIG: Final = "config.json"
@@ -204,7 +205,7 @@ class Repository:
         self._restic.require("cannot list the backups", "snapshots", "--json", "--no-lock", output=data.extend)
         try:
             return msgspec.json.decode(data, type=list[_Snapshot] | None) or []
-        except msgspec.DecodeError as error:
+        except UNDECODABLE as error:
             raise OSError(errno.EIO, f"cannot read restic's list of backups: {error}") from None
 
 
