@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dfslib.errors import Exists, NotEmpty
+from dfslib.errors import Exists, NotEmpty, NotPermitted
 from dfslib.model import ROOT, InodeId
-from dfslib.tree import records
+from dfslib.tree import object_index, records
 from dfslib.tree.attrs import AttrChange, set_attrs, touch_parent
 from dfslib.tree.create import make_directories
 from dfslib.tree.exports import ExportRecord, find_export, put_export, scan_exports
@@ -21,8 +21,8 @@ def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) 
     """Return the directory of an export, creating it and its ancestors or adopting an empty directory if needed.
 
     The directory gets the mode and owner in `like` unless its own were changed from the defaults, because the kernels
-    of mounts check access against them. Raises Exists if another machine exports there, NotEmpty, NotADirectory, and
-    Exported if the path is inside another export.
+    of mounts check access against them. Raises Exists if another machine exports there, NotEmpty, NotADirectory,
+    Exported if the path is inside another export, and NotPermitted in a versioned bucket, whose versions it would hide.
     """
     if (placed := find_placed(txn, record)) is not None:
         return placed
@@ -34,6 +34,8 @@ def place_export(txn: Txn, record: ExportRecord, like: AttrChange, now_ns: int) 
         )
     if ino == ROOT or not records.is_empty(txn, ino):
         raise NotEmpty("cannot export over existing files: choose a new path or an empty directory")
+    if object_index.enclosing(txn, ino):
+        raise NotPermitted("cannot export into a versioned bucket: choose a path outside it")
     touch_parent(txn, ino, now_ns)  # its entries change, so this recalls any lease on it
     attr = records.get_directory(txn, ino)
     if (attr.mode, attr.uid, attr.gid) == (0o755, 0, 0):

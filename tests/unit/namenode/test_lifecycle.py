@@ -23,8 +23,11 @@ from dfslib.namenode.operations.principal import THE_CLUSTER
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.clocks import Clock
 from dfslib.tree import buckets, keys, lock_clock, object_index, records
+from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import make_root
 from dfslib.tree.descriptions import EMPTY_ETAG
+from dfslib.tree.export_places import place_export
+from dfslib.tree.exports import ExportRecord
 from dfslib.tree.operations.attributes import SetXattr
 from dfslib.tree.operations.places import ByNumber
 from dfslib.tree.xattr import IMMUTABLE
@@ -315,6 +318,18 @@ def test_an_append_cannot_weaken_the_default_retention_of_a_new_file():
                 await bucket.call(wire.Delete(named("log", retained)))
 
         in_a_bucket(story)()
+
+
+@in_a_bucket
+async def test_an_export_cannot_hide_the_versions_of_deleted_keys(bucket):
+    await bucket.configure(versioning=Versioning.ENABLED)
+    version = await bucket.put("dir/key")
+    await bucket.call(wire.Delete(named("dir/key")))
+    for path in (b"/buckets/logs", b"/buckets/logs/dir"):
+        export = partial(place_export, record=ExportRecord("node", path), like=AttrChange(), now_ns=1)
+        with pytest.raises(NotPermitted, match="versioned bucket"):
+            await bucket.engine.transact(export)
+    assert bucket.look(wire.Find(named("dir/key", version))).version_id == version
 
 
 @in_a_bucket
