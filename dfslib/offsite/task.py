@@ -61,7 +61,7 @@ def _serve(engine: DockerClient) -> int:
             connection.settimeout(_ENGINE_TIMEOUT_S)
             encoded = {file: base64.b64encode(data).decode() for file, data in files.items()}
             connection.sendall(json.dumps(encoded).encode() + b"\n")
-        for _, data in frames_iter(stream, tty=False):
+        for _, data in frames_iter(stream, tty=False):  # type: ignore[no-untyped-call]
             sys.stderr.buffer.write(data)
             sys.stderr.buffer.flush()
         log.error(event("the runner's container has ended", container=name))
