@@ -90,20 +90,15 @@ def remove_some(txn: Txn, directory: InodeId, now_ns: int) -> bool:
     return False
 
 
-class _Directories:
-    """Caches the keys of directories in one state of the tree."""
+class _Directories(dict[InodeId, ObjectKey | None]):
+    """`object_index.locate` for each directory in one state of the tree. A repeated lookup runs no Python code."""
 
     def __init__(self, txn: ReadTxn) -> None:
         self._txn = txn
-        self._known: dict[InodeId, ObjectKey | None] = {}
 
-    def key_of(self, parent: InodeId, name: bytes) -> ObjectKey | None:
-        """Return the key of an entry, or None if it is in no versioned bucket or no request could name it."""
-        if parent not in self._known:
-            self._known[parent] = object_index.locate(self._txn, parent)
-        if (above := self._known[parent]) is None or len(above.key) + len(name) > PATH_MAX:
-            return None
-        return ObjectKey(above.bucket, above.key + name)
+    def __missing__(self, directory: InodeId) -> ObjectKey | None:
+        found = self[directory] = object_index.locate(self._txn, directory)
+        return found
 
 
 class _Recorder:
@@ -119,14 +114,21 @@ class _Recorder:
         self._new: dict[ObjectKey, _File] = {}
         self._directories: list[tuple[ObjectKey, _File]] = []
         """The directories that were removed from versioned buckets."""
+        self._removed_buckets: list[InodeId] = []
 
     def run(self) -> ObjectVersion | None:
         txn, made = self._txn, None
         for key in [key for key, value in txn.writes.items() if key[:2] == keys.DETACHED and value is not None]:
             self._take_apart(InodeId(keys.state_id(key)))
         for key, value in list(txn.writes.items()):
-            if key[:1] == keys.DENTRIES:
-                self._note_entry(key, txn.before(key), value)
+            if key[:1] == keys.DENTRIES and (data := txn.before(key)) != value:
+                parent = keys.parent_of(key)
+                if data is not None and (dentry := records.decode_dentry(data)).type is FileType.DIRECTORY:
+                    buckets.require_movable(txn.initial, parent, keys.name_of(key), dentry.ino)
+                if data is not None and (above := self._before[parent]) is not None:
+                    self._note_removed(above, parent, keys.name_of(key), records.decode_dentry(data).ino)
+                if value is not None and (above := self._after[parent]) is not None:
+                    self._note_added(above, parent, keys.name_of(key), records.decode_dentry(value).ino)
             elif key[:1] == keys.INODES and (data := txn.before(key)) is not None:
                 self._note_inode(records.decode_attr(data), value)
         for changed in sorted((self._old.keys() | self._new.keys()) - self._keeper.recorded):
@@ -137,14 +139,17 @@ class _Recorder:
             if versions.has_versions(txn, directory.attr.ino):
                 txn.delete(keys.abandoned(directory.attr.ino))
                 self._keep(removed, directory, Reason.DELETED, 0)
+        for bucket in self._removed_buckets:  # last, because the transaction may have deleted their objects too
+            _require_unused(not object_index.has_versions(txn, bucket))
+            object_index.set_status(txn, bucket, None)
         return made
 
     def _take_apart(self, top: InodeId) -> None:
         """Remove the entries of a detached tree in a versioned bucket now, because each key needs its marker."""
         txn, known = self._txn, {ROOT: False} | {top: True}
         if inside := [one for one in object_index.scan_versioned(txn) if is_below(txn, one, known)]:
-            for bucket in inside:
-                self._forget(bucket, is_empty=records.is_empty(txn, bucket))
+            _require_unused(all(records.is_empty(txn, bucket) for bucket in inside))
+            self._removed_buckets += inside
         elif object_index.enclosing(txn, top):
             directories = [top]
             for directory in directories:
@@ -156,29 +161,25 @@ class _Recorder:
                         directories.append(dentry.ino)
             reap_tree(txn, top, self._keeper.now_ns)
 
-    def _forget(self, bucket: InodeId, *, is_empty: bool) -> None:
-        if not is_empty or object_index.has_versions(self._txn, bucket):
-            raise NotPermitted(
-                "cannot remove a versioned bucket that is not empty: delete all its versions over S3 first"
-            )
-        object_index.set_status(self._txn, bucket, None)
-
-    def _note_entry(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
-        if old == new:
-            return
-        txn, parent, name = self._txn, keys.parent_of(key), keys.name_of(key)
-        if old is not None and (dentry := records.decode_dentry(old)).type is FileType.DIRECTORY:
-            buckets.require_movable(txn.initial, parent, name, dentry.ino)
-        if old is not None and (found := self._before.key_of(parent, name)) is not None and not self._is_staged(name):
-            attr = records.named_attr(txn.initial, records.decode_dentry(old).ino)
+    def _note_removed(self, above: ObjectKey, parent: InodeId, name: bytes, ino: InodeId) -> None:
+        if (found := self._key_of(above, name)) is not None:
+            attr = records.named_attr(self._txn.initial, ino)
             if attr.type is FileType.FILE:
                 self._old[found] = _File(parent, attr)
-            elif attr.is_dir and txn.get(keys.inode(attr.ino)) is None:
+            elif attr.is_dir and self._txn.get(keys.inode(ino)) is None:
                 self._directories.append((found, _File(parent, attr)))
-        if new is not None and (found := self._after.key_of(parent, name)) is not None and not self._is_staged(name):
-            attr = records.named_attr(txn, records.decode_dentry(new).ino)
+
+    def _note_added(self, above: ObjectKey, parent: InodeId, name: bytes, ino: InodeId) -> None:
+        if (found := self._key_of(above, name)) is not None:
+            attr = records.named_attr(self._txn, ino)
             if attr.type is FileType.FILE:
                 self._new[found] = _File(parent, attr)
+
+    def _key_of(self, above: ObjectKey, name: bytes) -> ObjectKey | None:
+        """Return the key of an entry below the prefix `above`, or None if it is staged or no request could name it."""
+        if len(above.key) + len(name) > PATH_MAX or self._is_staged(name):
+            return None
+        return ObjectKey(above.bucket, above.key + name)
 
     def _is_staged(self, name: bytes) -> bool:
         """Return whether a name is that of the hidden copy that a large move makes."""
@@ -189,7 +190,7 @@ class _Recorder:
         txn = self._txn
         if data is None:
             if old.is_dir and txn.get(keys.versioned(old.ino)) is not None:
-                self._forget(old.ino, is_empty=True)
+                self._removed_buckets.append(old.ino)
             return
         if old.type is not FileType.FILE:
             return
@@ -202,7 +203,7 @@ class _Recorder:
                 self._detach_from_writer(version, old)
             return
         for parent, name in records.scan_names(txn.initial, old.ino):
-            if (found := self._before.key_of(parent, name)) is not None and not self._is_staged(name):
+            if (above := self._before[parent]) is not None and (found := self._key_of(above, name)) is not None:
                 self._old[found] = _File(parent, old)
                 if txn.get(keys.name(old.ino, parent, name)) is not None:
                     self._new[found] = _File(parent, new)
@@ -320,6 +321,11 @@ class _Recorder:
         if not attr.is_dir:
             object_index.add_charge(txn, key.bucket, attr.project, attr.allocated)
         return made
+
+
+def _require_unused(is_unused: bool) -> None:
+    if not is_unused:
+        raise NotPermitted("cannot remove a versioned bucket that is not empty: delete all its versions over S3 first")
 
 
 def _keep_etag(txn: Txn, file: Attr, copy: Attr) -> None:

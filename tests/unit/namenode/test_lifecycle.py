@@ -22,13 +22,14 @@ from dfslib.namenode.operations.by_path.uploads import BeginUpload
 from dfslib.namenode.operations.principal import THE_CLUSTER
 from dfslib.namenode.operations.service import Service
 from dfslib.runtime.clocks import Clock
-from dfslib.tree import buckets, keys, lock_clock, object_index, records
+from dfslib.tree import buckets, keys, lock_clock, object_index, records, unlink
 from dfslib.tree.attrs import AttrChange
 from dfslib.tree.create import make_root
 from dfslib.tree.descriptions import EMPTY_ETAG
 from dfslib.tree.export_places import place_export
 from dfslib.tree.exports import ExportRecord
 from dfslib.tree.operations.attributes import SetXattr
+from dfslib.tree.operations.operation import Done, Operation
 from dfslib.tree.operations.places import ByNumber
 from dfslib.tree.xattr import IMMUTABLE
 from dfslib.wire import objects as wire
@@ -330,6 +331,24 @@ async def test_an_export_cannot_hide_the_versions_of_deleted_keys(bucket):
         with pytest.raises(NotPermitted, match="versioned bucket"):
             await bucket.engine.transact(export)
     assert bucket.look(wire.Find(named("dir/key", version))).version_id == version
+
+
+@in_a_bucket
+async def test_a_versioned_bucket_cannot_go_in_one_transaction_with_its_null_versions(bucket):
+    class RemoveBoth(Operation, frozen=True):
+        """As a rollback does with a directory that may hold an immutable file."""
+
+        def run(self, txn, now_ns):
+            top = buckets.find_bucket(txn, "logs").attr
+            unlink.unlink(txn, top.ino, b"key", now_ns)
+            unlink.rmdir(txn, top.parent, b"logs", now_ns)
+            return Done(None)
+
+    await bucket.put("key")
+    await bucket.configure(versioning=Versioning.ENABLED)
+    with pytest.raises(NotPermitted, match="versioned bucket"):
+        await bucket.run(RemoveBoth())
+    assert bucket.listed() == ["key"]
 
 
 @in_a_bucket
