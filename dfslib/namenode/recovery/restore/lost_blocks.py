@@ -136,7 +136,7 @@ class Finder:
             origins = next(iter(found.shards.values())).origins
             lost = await self._lost_sources(stripe.source, origins) if is_new or not is_held else set()
             if not is_held and (
-                is_readable or not (lost or self._engine.read(partial(lost_shards.is_needed, stripe=stripe)))
+                is_readable or not (bool(lost) or self._engine.read(partial(lost_shards.is_needed, stripe=stripe)))
             ):
                 self._discard(found.shards.values())
                 is_done = True

@@ -46,7 +46,8 @@ def recover_blocks(found: Sequence[FoundBlock], lost: Collection[BlockId], now_n
 
 def _needed_moves(txn: ReadTxn, found: FoundBlock, lost: Collection[BlockId]) -> list[Move]:
     """Return the moves into a block of those bytes of lost blocks that files use."""
-    ref, needed = found.ref, []
+    ref = found.ref
+    needed: list[Move] = []
     fitting = (one for one in find_moves(ref.block, found.origins) if one.to + one.size <= ref.size)
     moves = disjoint(one for one in fitting if one.source in lost)
     for source, pieces in pieces_of(txn, moves).items():
