@@ -59,7 +59,7 @@ FIELDS = {
         "ino token_digest series",
     ),
     buckets.BucketSettings: ("is_public opened config bound writer", ""),
-    buckets.BoundPolicy: ("bucket grantor accounts keys", "closed_to"),
+    buckets.BoundPolicy: ("bucket grantor accounts keys", "closed_to has_deny"),
     projects.ProjectRecord: ("max_bytes max_files shared postponed", "usage charged_bytes version_bytes"),
     erasure_policy.Policy: ("directory data parity after_s replaces", ""),
     Schedule: ("directory series lock_ns", "path"),
