@@ -199,6 +199,19 @@ def test_allow_of_root_does_not_open_a_closed_file_that_a_user_brings_in(bucket:
     assert error_of(guest.copy_object, Key="copy", CopySource=f"{bucket.name}/moved") == DENIED
 
 
+def test_allow_of_root_opens_neither_a_closed_directory_nor_a_file_of_root_that_users_could_bring(
+    bucket: Bucket, dfs: HttpNameNode
+) -> None:
+    dfs.chown(bucket.path, 0, 0)
+    for key in ("theirs/file", "open/secret", "open/file"):
+        bucket.put(key, b"x")
+    for name, uid, mode in (("theirs", 1234, 0o700), ("open", 0, 0o777), ("open/secret", 0, 0o600)):
+        dfs.chown(f"{bucket.path}/{name}", uid, uid)
+        dfs.chmod(f"{bucket.path}/{name}", mode)
+    set_policy(bucket, statement("Allow", "GetObject", "*"))
+    assert [unsigned(bucket, key) for key in ("theirs/file", "open/secret", "open/file")] == [403, 403, 200]
+
+
 def test_deny_covers_attributes_part_copies_and_any_spelling_of_a_directive(bucket: Bucket) -> None:
     for key in ("secret", "open"):
         bucket.put(key, b"data")
@@ -325,6 +338,17 @@ def team(make_cluster: MakeCluster) -> Iterator[tuple[Bucket, HttpNameNode]]:
             for name, directories in (("ann", ["/buckets"]), ("bob", [f"{made.path}/dir"]), ("eve", [])):
                 admin.add_user(name, directories=directories)
             yield made, admin
+
+
+def test_deny_holds_in_a_bucket_around_its_bucket(team: tuple[Bucket, HttpNameNode]) -> None:
+    outer, admin = team
+    admin.link_bucket("inner", f"{outer.path}/dir")
+    ann = outer.with_key(admin.create_s3_key(user="ann"))
+    assert ann.get("dir/a") == b"data"
+    deny = {"Effect": "Deny", "Principal": {"AWS": "ann"}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::inner/*"}
+    admin.configure_bucket("inner", policy=json.dumps({"Statement": [deny]}))
+    assert error_of(ann.get_object, Key="dir/a") == error_of(ann.list_objects_v2) == DENIED
+    assert outer.with_key(admin.create_s3_key(user="bob")).get("dir/a") == outer.get("dir/a") == b"data"
 
 
 def test_deny_closes_the_bucket_to_its_user_in_other_interfaces(team: tuple[Bucket, HttpNameNode]) -> None:

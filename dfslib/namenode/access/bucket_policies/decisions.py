@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Final
 
 from dfslib.errors import AccessDenied, DfsError, FactsNeeded
-from dfslib.model import Attr, Rights, User
+from dfslib.model import ROOT, Attr, FileType, Rights, User
 from dfslib.namenode.access.bucket_policies.conditions import EXISTING_TAG, REQUEST_TAG, TIMES, Fact, Unknown
 from dfslib.namenode.access.bucket_policies.document import Statement, parse_policy
 from dfslib.namenode.access.principals import of_account
@@ -21,10 +21,11 @@ from dfslib.namenode.operations.by_path.versioned import object_at
 from dfslib.namenode.operations.context import S3Call
 from dfslib.namenode.operations.principal import Principal
 from dfslib.namenode.operations.scope import is_inside
-from dfslib.security.modes import READ, may
-from dfslib.tree import buckets
+from dfslib.security.modes import READ, SEARCH, may
+from dfslib.tree import buckets, records
 from dfslib.tree.buckets import Bucket, BucketSettings, Grantor
 from dfslib.tree.descriptions import describe
+from dfslib.tree.lookup import is_below
 from dfslib.tree.tokens import find_token
 from dfslib.tree.transactions.engine import ReadTxn
 from dfslib.wire import objects as wire
@@ -51,6 +52,8 @@ def require_not_denied(txn: ReadTxn, s3: S3Call, who: Principal, wall_ns: Callab
     """Raise AccessDenied if a policy denies a call, or the reading of its source. Raises FactsNeeded."""
     source = wire.source_of(s3.call)
     for call in (s3.call,) if source is None else (s3.call, wire.Find(source)):
+        if who.account and who.user is not None:
+            _require_no_closed_bucket_inside(txn, call.name.bucket, who.account)
         if buckets.has_deny(txn, call.name.bucket):
             bucket = buckets.find_bucket(txn, call.name.bucket)
             assert bucket is not None
@@ -70,7 +73,7 @@ def granted(txn: ReadTxn, s3: S3Call, signer: Principal, now_ns: int) -> Princip
         is_final = s3.signer is not None
         if request.is_allowed(is_final=is_final) and (who := _acting_as(txn, settings.bound.grantor, bucket, signer)):
             is_from_root = is_final and who.user is None and isinstance(s3.call, _ON_EXISTING)
-            return None if is_from_root and _is_foreign(txn, request.file, bucket) else who
+            return None if is_from_root and _is_foreign(txn, bucket, s3.call.name.key, request.file) else who
     if settings.blocked.ignore_public_acls:
         return None
     if settings.is_public:
@@ -102,15 +105,33 @@ def _acting_as(txn: ReadTxn, grantor: Grantor, bucket: Bucket, signer: Principal
     return Principal(signer.token, Rights.WRITE, who.scope, who.user, account_name=signer.account_name)
 
 
-def _is_foreign(txn: ReadTxn, file: Attr | None, bucket: Bucket) -> bool:
-    """Return whether a file is closed to the bucket's owner, or is closed and may have been linked into the bucket.
+def _is_foreign(txn: ReadTxn, bucket: Bucket, key: bytes, file: Attr | None) -> bool:
+    """Return whether a file, or a directory above it, is closed and may have been brought into the bucket.
 
-    A user can move or link a file without the right to read it, so root's Allow must not open such a file.
+    A user can move or link a file without the right to read it, so root's Allow must not open such a file. It opens
+    what the bucket's owner can read. Where users can write, root's own files get only the rights of the bucket's group.
     """
-    if file is None or may(ANYONE, file, READ):
+    if file is None:
         return False
-    owner = User(buckets.owner_below(txn, bucket.attr).uid, bucket.attr.gid)
-    return (file.nlink > 1 and not file.is_dir) or not may(owner, file, READ)
+    owner, directory = User(buckets.owner_below(txn, bucket.attr).uid, bucket.attr.gid), bucket.attr
+    for name in (*key.split(b"/")[:-1], None):
+        if not owner.uid and (directory.uid or directory.mode & 0o022):
+            owner = User(ANYONE.uid, owner.gid)
+        dentry = records.get_dentry(txn, directory.ino, name) if name else None
+        if dentry is None or dentry.type is not FileType.DIRECTORY:  # an old version outlives its directories
+            break
+        directory = records.named_attr(txn, dentry.ino)
+        if not may(ANYONE, directory, SEARCH) and not may(owner, directory, SEARCH):
+            return True
+    return not may(ANYONE, file, READ) and ((file.nlink > 1 and not file.is_dir) or not may(owner, file, READ))
+
+
+def _require_no_closed_bucket_inside(txn: ReadTxn, name: str, account: int) -> None:
+    """Raise AccessDenied if a bucket contains another whose Deny a member would evade through it."""
+    if (closed := buckets.closed_to(txn, account)) and (bucket := buckets.find_bucket(txn, name)) is not None:
+        known = {ROOT: False} | {bucket.attr.ino: True}
+        if any(is_below(txn, inner, known) for inner in closed - {bucket.attr.ino}):
+            raise AccessDenied("this bucket contains another bucket whose policy restricts you: ask an administrator")
 
 
 def _actions_of(call: wire.Named, action: Action) -> Iterator[Action]:
