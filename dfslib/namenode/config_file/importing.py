@@ -71,7 +71,7 @@ def last_steps(document: saved.ConfigFile, cluster: Cluster) -> list[Step]:
         Step("offsite", applying.add_offsite_job, document.offsite),
         Step("shares", partial(applying.add_share, digests), document.shares),
         Step("tokens", applying.add_token, document.tokens),
-        Step("requires_tokens", applying.require_tokens, [True] if document.requires_tokens else []),
+        Step("requires_tokens", applying.require_tokens, [document] if document.requires_tokens else []),
     ]
 
 
@@ -99,7 +99,7 @@ class Import:
         self._context = context
         self._applied: defaultdict[str, set[int]] = defaultdict(set)
         self._skipped: dict[int | str, str] = {}
-        """Both hold entries by identity, because several steps may apply to one."""
+        """Both hold entries by identity, because several steps may apply to one. So sections must not share an entry."""
 
     @property
     def result(self) -> ImportedBody:

@@ -318,3 +318,10 @@ def test_erasure_policy_waits_for_enough_failure_domains(make_cluster):
             assert exported(dfs)["erasure"] == [policy]
     finally:
         wide.stop()
+
+
+def test_skipped_setting_does_not_leave_the_cluster_open(make_cluster):
+    with HttpNameNode(make_cluster(0).url) as dfs:
+        imported(dfs, {"automatic_snapshots": False})
+        assert imported(dfs, {"automatic_snapshots": True, "requires_tokens": True}).skipped_count == 1
+        assert dfs.whoami().status == "missing"
