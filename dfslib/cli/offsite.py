@@ -244,7 +244,12 @@ def _restore(args: argparse.Namespace, invocation: Invocation) -> None:
     backup = done.backup
     _answer(args, invocation, done, f"{what} from backup {backup.id[:8]} of {format_time(backup.time_ns / 1e9)}")
     for text in done.skipped:
-        write_error(on_one_line(f"dfs: not restored: {text}"))
+        invocation.complain(on_one_line(f"not restored: {text}"))
+    if done.skipped:
+        invocation.complain(
+            "no off-site backup runs until you remove the causes and repeat this command, "
+            "or accept them with `dfs offsite restore --abandon`"
+        )
     if not backup.complete:
         write_error("dfs: this backup is incomplete, so files may be missing")
 

@@ -13,7 +13,7 @@ import contextlib
 import errno
 import json
 from collections.abc import Callable
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -108,8 +108,12 @@ class Repository:
         found = [_backup_of(one) for one in snapshots if one.id not in tagged]
         return sorted((one for one in found if one is not None), key=lambda one: one.time_ns)
 
-    def save(self, folder: Path, cluster: str, job: str) -> Summary:
-        """Save FILES and CONFIG of `folder` as an incomplete backup. Raises OSError if anything could not be read."""
+    def save(self, folder: Path, cluster: str, job: str, time_ns: int) -> Summary:
+        """Save FILES and CONFIG of `folder` as an incomplete backup. Raises OSError if anything could not be read.
+
+        Retention and restores order backups by `time_ns`, so it must not depend on the clock of one runner.
+        """
+        time = datetime.fromtimestamp(time_ns / 1e9, UTC).strftime("%Y-%m-%d %H:%M:%S.%f")
         earlier = [one.id for one in self.backups() if (one.cluster, one.job) == (cluster, job)]
         summaries: list[Summary] = []
         lost: list[str] = []
@@ -126,8 +130,8 @@ class Repository:
 
         outcome = self._restic.run(
             "backup", "--json", "--no-scan", f"--read-concurrency={_READERS}", f"--host={_HOST}{cluster}",
-            f"--tag={_JOB}{job},{_INCOMPLETE}", f"--parent={earlier[-1]}" if earlier else "--force", FILES, CONFIG,
-            output=_reports(take), on_message=note, folder=folder,
+            f"--tag={_JOB}{job},{_INCOMPLETE}", f"--parent={earlier[-1]}" if earlier else "--force",
+            f"--time={time}", FILES, CONFIG, output=_reports(take), on_message=note, folder=folder,
         )  # fmt: skip
         if not summaries or not summaries[-1].snapshot_id:
             raise outcome.error("the backup has failed")
@@ -180,8 +184,8 @@ class Repository:
         self._restic.require("cannot list the backup", *arguments, output=_reports(take))
         return bool(found)
 
-    def restore(self, backup: Backup, directory: str, name: str, target: Path) -> tuple[int, int]:
-        """Restore the entry `name` of a directory of the backup into `target`. Return the entries and bytes restored.
+    def restore(self, backup: Backup, directory: str, path: str, target: Path) -> tuple[int, int]:
+        """Restore a relative path in a directory of the backup into `target`. Return the entries and bytes restored.
 
         Files that exist are compared by content, and only what differs is written. No lock is taken, so a full or
         read-only repository works, and so does one that a lost cluster has left locked.
@@ -196,7 +200,7 @@ class Repository:
 
         self._restic.require(
             "the restore is incomplete", "restore", "--json", "--no-lock", "--sparse", "--overwrite=always",
-            f"--target={target}", f"--include=/{_literal(name)}", f"{backup.id}:{directory}", output=_reports(take),
+            f"--target={target}", f"--include=/{_literal(path)}", f"{backup.id}:{directory}", output=_reports(take),
         )  # fmt: skip
         return totals[0], totals[1]
 
@@ -232,6 +236,6 @@ def _reports(take: Callable[[dict[str, Any]], None]) -> Callable[[bytes], None]:
     return by_lines(parse)
 
 
-def _literal(name: str) -> str:
-    """Return the pattern that matches only this name."""
-    return "".join(f"\\{letter}" if letter in "\\*?[]" else letter for letter in name)
+def _literal(path: str) -> str:
+    """Return the pattern that matches only this path."""
+    return "".join(f"\\{letter}" if letter in "\\*?[]" else letter for letter in path)

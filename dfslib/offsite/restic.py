@@ -141,7 +141,8 @@ class Restic:
 
     @contextlib.contextmanager
     def _started(self, arguments: Sequence[str], folder: Path) -> Iterator[subprocess.Popen[bytes]]:
-        environment = {"RESTIC_PROGRESS_FPS": "1", **self._secrets.environment, "RESTIC_REPOSITORY": self.repository}
+        fixed = {"RESTIC_REPOSITORY": self.repository, "TZ": "UTC"}  # restic reads --time as local time
+        environment = {"RESTIC_PROGRESS_FPS": "1", **self._secrets.environment, **fixed}
         with subprocess.Popen(
             [self._program, *self._secrets.options, *arguments],
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, env=environment, cwd=folder,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -34,7 +35,8 @@ class RestoredBackup(Result, frozen=True):
 def choose(backups: Sequence[Backup], wanted: str | None, cluster: str) -> Backup:
     """Return the backup whose id begins with `wanted`, or else the newest complete one. Raises OSError.
 
-    The backups of `cluster` are preferred. Among those of several other clusters, the user must choose.
+    The backups of `cluster` are preferred. The user must choose among those of several other clusters, and if the
+    newest has no files: a runner backs up a new or emptied cluster before anybody restores it.
     """
     if wanted is not None:
         prefix = wanted.strip().lower()
@@ -47,10 +49,16 @@ def choose(backups: Sequence[Backup], wanted: str | None, cluster: str) -> Backu
     if not newest:
         advice = "choose an incomplete one with --backup" if backups else "check its address"
         raise OSError(errno.ENOENT, f"the repository has no complete backup of a DFS cluster: {advice}")
+    problem = "the repository has backups of several clusters"
+    filled = {one.cluster: one for one in backups if one.complete and one.files}
     if cluster in newest or len(newest) == 1:
-        return newest.get(cluster) or next(iter(newest.values()))
-    choices = "; ".join(f"{one.id[:8]} of {format_utc(one.time_ns)} ({one.files} files)" for one in newest.values())
-    raise OSError(errno.EINVAL, f"the repository has backups of several clusters: choose with --backup: {choices}")
+        chosen = newest.get(cluster) or next(iter(newest.values()))
+        if chosen.files or not filled:
+            return chosen
+        problem = f"the newest backup, {chosen.id[:8]}, has no files"
+    offered = (newest | filled).values()
+    choices = "; ".join(f"{one.id[:8]} of {format_utc(one.time_ns)} ({one.files} files)" for one in offered)
+    raise OSError(errno.EINVAL, f"{problem}: choose with --backup: {choices}")
 
 
 def unfinished_rebuild(namenode: HttpNameNode) -> Rebuild | None:
@@ -67,6 +75,7 @@ def rebuild(
     """Rebuild a cluster that has no files, or continue such a rebuild.
 
     The namenode's mark says which backup it is from and whether the files are done. Every step can be repeated.
+    The mark stays if a setting was skipped, so that it can be imported once the cause is removed.
     """
 
     def mark(*, has_files: bool) -> Rebuild:
@@ -78,7 +87,7 @@ def rebuild(
         repository.read_config(backup, config)
         config.flush()
         has_files = mark(has_files=False).has_files
-        if not namenode.transport.token() and _requires_tokens(Path(config.name)):
+        if namenode.whoami().status == "open" and _requires_tokens(Path(config.name)):
             _log_in(namenode)
         if not has_files:
             namenode.import_config(config.name, stage="before")  # the later stage reports what this one skips
@@ -86,7 +95,8 @@ def rebuild(
                 entries, size = repository.restore(backup, "/", FILES, workspace.path)
             mark(has_files=True)
         imported = namenode.import_config(config.name, stage="after")
-    end_rebuild(namenode)
+    if not imported.skipped_count:
+        end_rebuild(namenode)
     unnamed = imported.skipped_count - len(imported.skipped)
     return RestoredBackup(backup, entries, size, (*imported.skipped, *([f"{unnamed} more"] if unnamed else [])))
 
@@ -109,7 +119,11 @@ def restore_path(
     namenode: HttpNameNode, repository: Repository, backup: Backup, workspace: Workspace,
     mount_arguments: Sequence[str], *, path: str, into: str | None, force: bool,
 ) -> RestoredBackup:  # fmt: skip
-    """Restore the entry at `path` into the directory `into`, by default its old one, which is created if necessary."""
+    """Restore the entry at `path` into the directory `into`, by default its old one.
+
+    The parents that it had may have kept others out. So missing ones return with their owners and modes, and a new
+    `into` is private.
+    """
     parent, _, name = (path := _normalized(path)).rpartition("/")
     if not name:
         raise OSError(errno.EINVAL, "give a path below the root; without a path, the whole cluster is rebuilt")
@@ -119,10 +133,24 @@ def restore_path(
     if not force and namenode.operations.find(f"{directory}/{name}", follow=False) is not None:
         advice = "it exists: restore into another directory with --into, or overwrite its files with --force"
         raise FileExistsError(errno.EEXIST, advice, f"{directory}/{name}")
-    if directory:
-        namenode.makedirs(directory, exist_ok=True)
+    if into is None:
+        directory = parent = _existing_part(namenode, parent)
+    elif directory:
+        namenode.makedirs(directory, mode=0o700, exist_ok=True)
     with workspace.mounted(namenode.transport, directory or "/", mount_arguments) as target:
-        return RestoredBackup(backup, *repository.restore(backup, f"/{FILES}{parent}", name, target))
+        return RestoredBackup(backup, *repository.restore(backup, f"/{FILES}{parent}", path[len(parent) + 1 :], target))
+
+
+def _existing_part(namenode: HttpNameNode, directory: str) -> str:
+    """Return the longest beginning of a path that exists. A symbolic link in it could lead to another user's files."""
+    existing = ""
+    for name in directory.split("/")[1:]:
+        if (found := namenode.operations.find(f"{existing}/{name}", follow=False)) is None:
+            break
+        existing += f"/{name}"
+        if not stat.S_ISDIR(found.st_mode):
+            raise NotADirectoryError(errno.ENOTDIR, "it is no longer a directory: choose one with --into", existing)
+    return existing
 
 
 def _normalized(path: str) -> str:

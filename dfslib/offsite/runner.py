@@ -91,7 +91,8 @@ class OffsiteRunner:
     def rebuild(self, source: str, *, backup: str | None = None) -> RestoredBackup:
         """Rebuild this cluster, which must have no files, from the backup with this id or the newest complete one.
 
-        After an interruption, call it again: it continues with the same backup.
+        After an interruption, call it again: it continues with the same backup. If settings were `skipped`, the
+        rebuild stays unfinished: remove the causes and call it again, or call `abandon_rebuild`.
         """
         begun = restoring.unfinished_rebuild(self._namenode)
         with locked_workspace(cluster := self._cluster(), _RESTORE) as workspace:
@@ -187,9 +188,11 @@ class OffsiteRunner:
             config.flush()
             arguments = [*self._mount_arguments, "-oro", "--live-inodes"]
             with workspace.mounted(namenode.transport, f"/.snapshots/{label}", arguments):
-                summary = repository.save(workspace.path, cluster, name)
-        if not namenode.exists(f"/.snapshots/{label}"):  # restic skips files that vanish
-            raise OSError(errno.EIO, f"the backup is incomplete: its snapshot {label} was deleted during the run")
+                summary = repository.save(workspace.path, cluster, name, snapshot.created_ns)
+        after = next((one for one in namenode.snapshots() if one.id == snapshot.id), None)
+        if after is None or after.revision != snapshot.revision:  # restic skips files that vanish
+            cause = f"its snapshot {label} was deleted" if after is None else "files were purged from the snapshots"
+            raise OSError(errno.EIO, f"the backup is incomplete: {cause} during the run")
         run.result = replace(
             run.result,
             backup=repository.mark_complete(summary.snapshot_id, name),

@@ -27,6 +27,9 @@ class Secrets:
 
     def __init__(self, variables: Mapping[str, str]) -> None:
         self.environment: Final = {name: value for name, value in variables.items() if not name.startswith(_OVERRIDDEN)}
+        if variables.get("RESTIC_PASSWORD", "").endswith("\r"):  # it would become part of a new repository's password
+            advice = "give the file with --secrets, or save it with Unix line endings"
+            raise OSError(errno.EINVAL, f"RESTIC_PASSWORD ends with a carriage return: {advice}")
         try:
             self.options: Final = shlex.split(variables.get(_OPTIONS, ""))
         except ValueError:

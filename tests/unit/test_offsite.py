@@ -147,3 +147,17 @@ def test_newest_complete_backup_is_chosen_unless_clusters_are_ambiguous():
     ):
         with pytest.raises(OSError, match=message):
             choose(among, wanted, "new")
+
+
+@pytest.mark.parametrize("cluster", ["new", "lost"])
+def test_backup_of_an_empty_cluster_does_not_hide_the_last_with_files(cluster):
+    good, empty = Backup("a1", 0, "lost", "cloud", True, 7, 7), Backup("b1", 1, cluster, "cloud", True, 0, 0)
+    with pytest.raises(OSError, match=r"b1, has no files: .*a1 of .* \(7 files\)"):
+        choose([good, empty], None, "new")
+    assert (choose([good, empty], "b1", "new"), choose([empty], None, "new")) == (empty, empty)
+
+
+def test_password_from_a_sourced_crlf_file_is_refused(tmp_path, monkeypatch):
+    monkeypatch.setenv("RESTIC_PASSWORD", "secret\r")
+    with pytest.raises(OSError, match="carriage return"):
+        load_secrets("cloud", None, tmp_path)

@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs import HttpNameNode
+from dfs.offsite import OffsiteJob
 from tests.acls import ACCESS, CAPABILITY, DEFAULT, NET_RAW, acl_value
 from tests.cluster.harness.minio import running_minio
 from tests.cluster.harness.people import add_person, logged_in
@@ -191,3 +192,20 @@ def test_killed_rebuild_resumes_with_the_same_backup(make_site, tmp_path):
     assert {one.path: new.dfs.read_bytes(one) for one in new.dfs.ls("/")} == files
     assert (new.findings(), new.leftovers()) == (set(), [])
     assert "has files" in new.fail("restore", repository)
+
+
+def test_rebuild_that_skips_a_setting_fails_and_can_be_repeated(make_site, tmp_path):
+    old, new, repository = make_site(), make_site(is_open=True), str(tmp_path / "repository")
+    for site, size in ((old, 1 << 20), (new, 1 << 30)):
+        site.dfs.makedirs("/lab")
+        site.dfs.set_quota("/lab", size)
+    old.dfs.write_text("/lab/result", "42")
+    old.runner.add(OffsiteJob(name="cloud", repository=repository))
+    old.runner.back_up("cloud")
+    new.use_token(old.token)  # an open cluster ignores it, and must not stay open while the files return
+    assert "not restored: project /lab" in new.fail("restore", repository)
+    assert "rebuild" in [one.name for one in new.dfs.tokens()]
+    assert new.findings() == {"rebuild_unfinished"}
+    new.dfs.set_quota("/lab", 1 << 20)
+    new.run("restore", repository)
+    assert (new.findings(), new.dfs.read_text("/lab/result")) == (set(), "42")

@@ -96,13 +96,16 @@ def test_second_runner_is_refused_and_secrets_stay_out_of_sight(site, repository
     assert len(site.runner.backups(str(repository))) == 1
 
 
-@pytest.mark.parametrize("loss", ["snapshot", "mount"])
+@pytest.mark.parametrize("loss", ["snapshot", "mount", "purge"])
 def test_run_fails_if_its_source_vanishes(site, repository, loss):
     site.dfs.write_bytes("/large", LARGE[: 1 << 20])
     process = site.start("run", "cloud", RESTIC_OPTIONS="--limit-upload 128")
     wait_for_restic(process, "backup")
     if loss == "snapshot":
         site.dfs.delete_snapshot("/", site.leftovers()[-1])
+    elif loss == "purge":
+        site.dfs.write_bytes("/first", b"replaced")
+        assert site.dfs.purge("/first")
     else:
         subprocess.run(["umount", "--lazy", *site.mounts()], check=True)
     assert process.wait() == 1
@@ -226,3 +229,25 @@ def test_one_path_is_restored(site, repository):
     site.run("restore", "cloud", "team/a/")
     assert {one.name: site.dfs.read_bytes(one) for one in site.dfs.ls("/team/a")} == {n: os.fsencode(n) for n in names}
     assert (site.dfs.stat("/team/a").uid, site.dfs.stat("/team/a").gid) == (7, 8)
+
+
+def test_restored_path_stays_private(site, tmp_path):
+    site.dfs.makedirs("/home/ann/work")
+    for name in ("report", "other"):
+        site.dfs.write_bytes(f"/home/ann/work/{name}", b"secret")
+    site.dfs.chown("/home/ann", 7, 8)
+    site.dfs.chmod("/home/ann", 0o700)
+    site.runner.add(OffsiteJob(name="cloud", repository=str(tmp_path / "repository")))
+    run = site.runner.back_up("cloud")
+    assert run.started_ns <= site.runner.backups("cloud")[0].time_ns <= run.ended_ns
+    site.dfs.rm("/home/ann", recursive=True)
+    site.dfs.chmod("/home", 0o711)
+    site.dfs.symlink("/", "/home/ann")
+    with pytest.raises(NotADirectoryError):
+        site.runner.restore("cloud", "/home/ann/work/report")
+    site.dfs.rm("/home/ann")
+    site.runner.restore("cloud", "/home/ann/work/report")
+    site.runner.restore("cloud", "/home/ann/work/report", into="/restored")
+    assert [one.name for one in site.dfs.ls("/home/ann/work")] == ["report"]
+    found = [site.dfs.stat(path) for path in ("/home", "/home/ann", "/restored")]
+    assert [(one.uid, one.st_mode & 0o777) for one in found] == [(0, 0o711), (7, 0o700), (0, 0o700)]
