@@ -99,7 +99,7 @@ class Import:
         self._context = context
         self._applied: defaultdict[str, set[int]] = defaultdict(set)
         self._skipped: dict[int | str, str] = {}
-        """Both hold entries by identity, because several steps may apply to one. So sections must not share an entry."""
+        """Both hold entries by identity, because several steps may apply to one. No two sections may share one."""
 
     @property
     def result(self) -> ImportedBody:
