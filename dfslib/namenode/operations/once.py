@@ -114,7 +114,8 @@ def once(txn: Txn, identity: Identity | None, fn: Callable[[], Done], stamp: Cal
         txn.put(identity.id, _encode(_Slot(identity.seq, stamp(), *done)))
         return done, earlier is not None
     done = fn()
-    txn.put(keys.request(identity.id), _encode(Remembered(done.attr, done.created, identity.fingerprint)))
+    result = Remembered(done.attr, done.created, identity.fingerprint, done.version_id, done.is_marker)
+    txn.put(keys.request(identity.id), _encode(result))
     records.put_state(txn, keys.request_time(stamp(), identity.id))
     return done, False
 

@@ -15,13 +15,14 @@ from dfslib.namenode.history.snapshots.engine import TreeEngine
 from dfslib.namenode.history.snapshots.restoring import Stage
 from dfslib.namenode.history.snapshots.table import Kind, Snapshot
 from dfslib.namenode.operations.by_path import crossing
-from dfslib.namenode.operations.by_path.changes import Append, Copy, Delete, Move, Put
+from dfslib.namenode.operations.by_path.changes import Append, Copy, Delete, DeleteVersion, Move, Put
 from dfslib.namenode.operations.by_path.contents import Assemble, Content, Uploaded
 from dfslib.namenode.operations.by_path.trees import ApplyBatch
 from dfslib.namenode.operations.by_path.uploads import AbortUpload, BeginUpload, WritePart
 from dfslib.namenode.operations.context import Context
 from dfslib.namenode.operations.erasure import DisableErasure, EnableErasure
 from dfslib.namenode.operations.fingerprints import Identity
+from dfslib.namenode.operations.lifecycle import Expire
 from dfslib.namenode.operations.principal import ANYBODY
 from dfslib.namenode.operations.projects import Limit, MakeProjectDirectory, RemoveProject, RemoveQuota, SetProject
 from dfslib.namenode.operations.queries import GetAttr
@@ -97,6 +98,7 @@ EXAMPLES: dict[type, Operation] = {
     Copy: Copy(AT_ONE, AT_OTHER),
     Append: Append(AT_ONE, CONTENT),
     Delete: Delete(AT_ONE, RemovalKind.EITHER),
+    DeleteVersion: DeleteVersion(AT_ONE, "null"),
     Move: Move(AT_ONE, ByPath(parse_target("/project/one"), places.name_itself)),
     Assemble: Assemble(Upload(InodeId(0), b"digest"), Attr(ONE, FileType.FILE, 0), [range(9)]),
     Follow: followed([wire.Step(wire.Unlink(ROOT, b"one"), 1, ONE)], lambda: BLOCK, lambda _: True),
@@ -190,6 +192,7 @@ def test_there_is_an_example_of_each_operation() -> None:
         kinds += kind.__subclasses__()
     own = {kind for kind in kinds[1:] if "run" in vars(kind) and kind.__module__.startswith(packages)}
     own = {kind for kind in own if not issubclass(kind, VolumeOperation)}
+    own.remove(Expire)  # no client can request it
     assert set(map(type, EXAMPLES.values())) == own - {crossing.Stage, crossing.Discard}  # those are parts of a `Move`
 
 
