@@ -18,7 +18,6 @@ EXCEPTIONS = {
     ("dfslib/mount/inotify/follower.py", "Follower._until_new_watch"): "only the follower's task calls it",
     ("dfslib/mount/inotify/helper.py", "Helper.enter"): "only the follower's task calls it",
     ("dfslib/mount/inotify/helper.py", "Helper.stop"): "the follower's task is the only one that starts a helper",
-    ("dfslib/mount/inotify/replay.py", "Replay._is_in_use"): "only the follower's task calls it",
     ("dfslib/volumes/attachments.py", "_Attachment.is_used"): "it checks afterwards whether a hold was added",
     ("dfslib/volumes/attachments.py", "Attachments._guard"): "a mount that has closed meanwhile may be fenced again",
     ("dfslib/volumes/engine.py", "Introduction.run_once"): "only one periodic task calls it",

@@ -133,6 +133,15 @@ def test_changes_right_after_the_first_watch_are_reported(cluster, make_mount, d
         watcher.wait_for("DELETE old")
 
 
+def test_write_to_an_unknown_file_right_after_the_first_watch_is_reported(cluster, make_mount, dfs, top):
+    dfs.write_bytes(f"{top}/log", b"one")
+    here = make_mount(cluster.url, *ON).path / top[1:]
+    sizes = []
+    with Watcher(here, lambda kind, name: kind == "CLOSE_WRITE" and sizes.append((here / name).stat().st_size)):
+        dfs.append(f"{top}/log", b"two")
+        wait_until(lambda: 6 in sizes, "the write is reported")
+
+
 @pytest.mark.parametrize("mode", [0o644, 0o755])
 def test_close_write_waits_for_the_writers_close(here, there, dfs, top, mode):
     sizes = []
@@ -250,6 +259,44 @@ def test_names_in_use_keep_their_dentries(watcher, mount, here, dfs, top):
         assert Path(f"/proc/{worker.pid}/cwd").readlink() == here / "working"
         assert Path(f"/proc/self/fd/{file.fileno()}").readlink() == here / "open"
         assert os.path.ismount(here / "covered")
+    for event in ("CREATE working/", "CREATE covered/", "CREATE open", "CLOSE_WRITE open"):
+        watcher.wait_for(event)
+
+
+@needs_root
+@pytest.mark.parametrize("minor", ["31", "38", "45"])  # without expiry, without pruning, and with both
+def test_only_unused_dentries_are_evicted(cluster, make_mount, monkeypatch, dfs, top, minor):
+    monkeypatch.setenv("DFS_FUSE_MINOR", minor)
+    mount = make_mount(cluster.url, *ON)
+    here = mount.path / top[1:]
+    with Watcher(here) as watcher, ExitStack() as stack:
+        watcher.take(dfs, top)
+        with held_back(mount):
+            for name in ("unused", "used"):
+                dfs.mkdir(f"{top}/{name}")
+                dfs.write_bytes(f"{top}/{name}/below", b"one")
+                dfs.write_bytes(f"{top}/{name}-file", b"one")
+            assert len([path.stat() for path in here.rglob("*")]) == 8
+            used = {name: os.open(here / name, os.O_PATH) for name in ("used", "used-file")}  # the mount sees no open
+            for descriptor in used.values():
+                stack.callback(os.close, descriptor)
+        events = watcher.take(dfs, top)
+        assert {"CREATE unused/", "CREATE unused-file", "ATTRIB used/", "CLOSE_WRITE used-file"} <= set(events)
+        for name, descriptor in used.items():
+            assert Path(f"/proc/self/fd/{descriptor}").readlink() == here / name
+        stack.close()
+        for event in ("CREATE used/", "CREATE used-file"):
+            watcher.wait_for(event)
+
+
+def test_program_can_be_started_during_its_replay(watcher, here, dfs, top):
+    for number in range(20):
+        dfs.write_bytes(f"{top}/{number}", b"#!/bin/sh\n")
+        (here / str(number)).chmod(0o755)
+        for _ in range(5):
+            assert subprocess.call(here / str(number)) == 0
+    for number in range(20):
+        watcher.wait_for(f"CLOSE_WRITE {number}")
 
 
 def test_changes_are_reported_after_the_helper_is_killed(watcher, mount, dfs, top):

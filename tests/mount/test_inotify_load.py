@@ -125,6 +125,27 @@ class Race:
                 dfs.rename("/next", "/always")
 
 
+def test_new_name_is_never_seen_deleted(make_cluster, make_mount):
+    cluster = make_cluster(1)
+    mount, chance = make_mount(cluster.url, *ON), random.Random()
+    with HttpNameNode(cluster.url) as dfs, Watcher(mount.path) as watcher:
+        watcher.take(dfs, "")
+        expected = []
+        for number in range(ROUNDS // 3):
+            path, is_directory = mount.path / str(number), number % 2 == 0
+            dfs.mkdir(f"/{number}") if is_directory else dfs.write_bytes(f"/{number}", b"one")
+            expected.append(f"CREATE {number}{'/' * is_directory}")
+            for _ in range(10):  # around the time of its replay
+                descriptor = os.open(path, os.O_PATH)
+                time.sleep(chance.random() / 250)
+                seen = Path(f"/proc/self/fd/{descriptor}").readlink()
+                os.close(descriptor)
+                assert seen == path
+                time.sleep(chance.random() / 250)
+        for event in expected:
+            watcher.wait_for(event)
+
+
 def test_local_and_remote_changes_of_the_same_names(make_cluster, make_mount):
     cluster = make_cluster(1)
     mount, other = make_mount(cluster.url, *ON), make_mount(cluster.url, *ON)

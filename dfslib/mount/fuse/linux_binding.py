@@ -41,8 +41,10 @@ from dfslib.runtime.eager_tasks import EagerTasks
 from dfslib.runtime.logs import event
 from dfslib.runtime.mount_table import device_at
 from dfslib.runtime.ports import Ports
+from dfslib.vfs.cache.file import open_mode
 from dfslib.vfs.capabilities import Fate, fate_of
 from dfslib.vfs.filesystem import Caller, FileSystem, Handle, NotRevalidated
+from dfslib.wire.open_modes import OpenMode
 
 log = logging.getLogger("dfs.fuse")
 
@@ -85,8 +87,11 @@ _ENDED: Final = (errno.ENODEV, errno.EBADF)
 _TRY_AGAIN: Final = (errno.EAGAIN, errno.EINTR, errno.ENOENT)
 """ENOENT means that the request was interrupted before it could be read."""
 
-Interceptor = Callable[[KernelRequest], KernelAnswer | None]
-"""Answers a request in place of the file system, or returns None. It may raise what `Requests.at_once` raises."""
+Interceptor = Callable[[KernelRequest], KernelAnswer | asyncio.Future[None] | None]
+"""Answers a request in place of the file system, delays it until a future is done, or returns None.
+
+It may raise what `Requests.at_once` raises.
+"""
 
 
 class LinuxBinding:
@@ -112,6 +117,7 @@ class LinuxBinding:
         """
         self._inodes_max: int | None = None
         """The limit on `_references`, if the kernel can be asked to forget inodes."""
+        self.can_prune = False
         self._excess = 0
         """The references returned beyond that limit since the last such request."""
         self._was_used = False
@@ -179,6 +185,21 @@ class LinuxBinding:
                 if abort is not None:
                     watchdog.abort(abort)
                 await self._finish()
+
+    @property
+    def notifier(self) -> KernelNotifier | None:
+        """The notifier, after INIT."""
+        return self._notifier
+
+    @property
+    def inode_count(self) -> int:
+        """The number of inodes that the kernel holds."""
+        return len(self._references)
+
+    def is_executing(self, ino: InodeId) -> bool:
+        """Return whether an OPEN of the inode for execve(2) has been read and not answered."""
+        opens = (one for one in self._pending.values() if one.op == Op.OPEN and one.node == ino)
+        return any(open_mode(fuse.TWO.unpack_from(one.data)[0]) is OpenMode.EXECUTE for one in opens)
 
     @property
     def _is_fenced(self) -> bool:
@@ -267,13 +288,14 @@ class LinuxBinding:
     async def _receive_closes(self, ino: InodeId) -> None:
         """See `FileSystem.when_probed`. close(2) queues the RELEASE before it returns, unless read-ahead through that
         descriptor is still in progress: then the end of the last read does (`fuse_file_put` in fs/fuse/file.c)."""
-        await self._read_queued()
+        await self.read_queued()
         if reads := {unique for unique, one in self._pending.items() if one.op == Op.READ and one.node == ino}:
             while not reads.isdisjoint(self._pending):  # noqa: ASYNC110
                 await asyncio.sleep(_POLL_S)
-            await self._read_queued()
+            await self.read_queued()
 
-    async def _read_queued(self) -> None:
+    async def read_queued(self) -> None:
+        """Dispatch the requests that the kernel has queued."""
         if self._device < 0:
             return
         queue = select.poll()
@@ -328,8 +350,11 @@ class LinuxBinding:
             if op == Op.FORGET or op == Op.BATCH_FORGET:
                 self._forget(request)
                 return
-            if self.interceptor is not None and (answer := self.interceptor(request)) is not None:
-                self._answer(unique, answer)
+            if self.interceptor is not None and (intercepted := self.interceptor(request)) is not None:
+                if isinstance(intercepted, KernelAnswer):
+                    self._answer(unique, intercepted)
+                else:
+                    intercepted.add_done_callback(partial(self._take_delayed, message))
                 return
             if op != _STATFS:
                 self._was_used, self.last_request = True, unique
@@ -359,6 +384,10 @@ class LinuxBinding:
         self._begin(request)
         if self._detached_since_s and op in _CLOSES and unique in self._pending:  # a process closes files one by one
             self._check_caller(request)
+
+    def _take_delayed(self, message: memoryview, _: asyncio.Future[None]) -> None:
+        if not self._finished.is_set():
+            self.take(message)
 
     def _begin(self, request: KernelRequest) -> None:
         unique = request.unique
@@ -620,7 +649,8 @@ class LinuxBinding:
             minor, offered = min(minor, cap), fuse.flags_up_to(cap, offered)
         minor = min(minor, fuse.MINOR_MAX)
         self._requests.limit_to(minor)
-        self._inodes_max = self._options.inodes_max if minor >= fuse.PRUNE_SINCE else None
+        self.can_prune = minor >= fuse.PRUNE_SINCE
+        self._inodes_max = self._options.inodes_max if self.can_prune else None
         agreed = offered & (fuse.WANTED | (Init.EXPORT_SUPPORT if self._options.handles else Init.NO_EXPORT_SUPPORT))
         if os.geteuid() != 0:  # passthrough needs root, and would use up a level of file system stacking
             agreed &= ~Init.PASSTHROUGH

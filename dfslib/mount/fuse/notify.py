@@ -111,6 +111,8 @@ class _Lane:
         self._unfinished = 0
         self._was_used = False
         self._timer: asyncio.TimerHandle | None = None
+        self.last_errno = 0
+        """The result of the last message that was written."""
 
     def put(self, messages: Iterable[_Message], done: asyncio.Future[None] | None = None) -> asyncio.Future[None]:
         """Queue messages, and return the future that completes when they are written."""
@@ -153,7 +155,9 @@ class _Lane:
             for message in messages:
                 try:
                     os.writev(device.descriptor, message)
+                    self.last_errno = 0
                 except OSError as error:
+                    self.last_errno = error.errno or errno.EIO
                     if error.errno not in self._harmless:
                         log.warning(event("the kernel refused a notification", reason=error))
             try:
@@ -226,6 +230,8 @@ class KernelNotifier:
         self._of_sizes = _Lane(device, executor, expected=[errno.EFAULT])
         self._of_drops = _Lane(device, executor, _DROPPING_THREADS)
         self._drops = _Drops(self._of_drops)
+        self._of_replays = _Lane(device, executor)
+        """For one task of mount/inotify. It may wait for a directory's lock, and no recall may wait behind it."""
 
     def invalidate_inode(self, ino: InodeId, *, attributes_only: bool = False) -> asyncio.Future[None]:
         return self._of_inodes.put([self._inode(ino, attributes_only)])
@@ -261,8 +267,16 @@ class KernelNotifier:
 
         Open files, working directories, mount points and their ancestors stay (d_prune_aliases in fs/dcache.c).
         """
-        body = fuse.PRUNE.pack(len(inodes), 0, 0), struct.pack(f"={len(inodes)}Q", *inodes)
-        self._of_names.put([_message(fuse.NOTIFY_PRUNE, *body)])
+        self._of_names.put([_prune(inodes)])
+
+    async def prune_now(self, ino: InodeId) -> None:
+        """Like `prune`, but wait until the kernel has done it."""
+        await self._of_replays.put([_prune([ino])])
+
+    async def has_entry(self, parent: InodeId, name: bytes) -> bool:
+        """Return whether the kernel has this dentry, even as a negative one, and expire it. Needs `can_expire`."""
+        await self._of_replays.put([self._entry(parent, name, fuse.EXPIRE_ONLY)])
+        return self._of_replays.last_errno != errno.ENOENT
 
     def knows(self, ino: InodeId) -> bool:
         return ino == self._root or ino in self._known
@@ -271,7 +285,7 @@ class KernelNotifier:
         """Tell the threads to exit. A write that is blocked in the kernel ends with the mount."""
         if self.backings is not None:
             self.backings.close()
-        for lane in (self._of_inodes, self._of_names, self._of_sizes, self._of_drops):
+        for lane in (self._of_inodes, self._of_names, self._of_sizes, self._of_drops, self._of_replays):
             lane.close()
 
     def _entry(self, parent: InodeId, name: bytes, flags: int) -> _Message:
@@ -286,6 +300,10 @@ class KernelNotifier:
 
 async def _until_all(futures: Sequence[asyncio.Future[None]]) -> None:
     await asyncio.wait(futures)
+
+
+def _prune(inodes: Sequence[InodeId]) -> _Message:
+    return _message(fuse.NOTIFY_PRUNE, fuse.PRUNE.pack(len(inodes), 0, 0), struct.pack(f"={len(inodes)}Q", *inodes))
 
 
 def _message(code: int, *body: bytes | mmap.mmap) -> _Message:

@@ -5,6 +5,7 @@ mount answers it without changing anything.
 
     follower.py   waits for a watcher (processes.py, watches.py), and then reads the changes from the namenode
     replay.py     chooses the calls for each change
+    eviction.py   frees the names that they need
     helper.py     runs the process that makes them (calls.py)
     responder.py  answers that process's FUSE requests
 """

@@ -88,10 +88,18 @@ class Calls:
 
     def unlock(self) -> None:
         """Clear the read-only flag of the superblock. Every mount of it keeps its own."""
+        self._reconfigure(b"rw")
+
+    def shrink(self) -> None:
+        """Evict all unused dentries, as every remount does, even one that changes nothing (reconfigure_super)."""
+        self._reconfigure()
+
+    def _reconfigure(self, *flags: bytes) -> None:
         self._require_attached()
         context = system_call(_FSPICK, self._root, b"", _FSPICK_EMPTY_PATH_CLOEXEC)
         try:
-            system_call(_FSCONFIG, context, _FSCONFIG_SET_FLAG, b"rw", None, 0)
+            for flag in flags:
+                system_call(_FSCONFIG, context, _FSCONFIG_SET_FLAG, flag, None, 0)
             system_call(_FSCONFIG, context, _FSCONFIG_CMD_RECONFIGURE, None, None, 0)
         finally:
             os.close(context)

@@ -39,10 +39,10 @@ from dfslib.wire.leases import Recall
 
 log = logging.getLogger("dfs.inotify")
 
-_BUSY_SCAN_S: Final = 0.25
-_QUIET_SCAN_S: Final = 1.0
+_RECALLED_SCAN_S: Final = 0.25
+_USED_SCAN_S: Final = 1.0
 _WATCHED_SCAN_S: Final = 5.0
-"""The intervals of scans: while programs use the mount, for a while afterwards, and to notice the last watch end."""
+"""The intervals of scans: after recalls, while programs use the mount, and to notice the last watch end."""
 _NEW_WATCH_S: Final = 0.5
 """How long the changes in a new directory wait for a recursive watcher to watch it."""
 _NEW_WATCH_POLL_S: Final = 0.002
@@ -77,7 +77,7 @@ class Follower:
         self._loop = asyncio.get_running_loop()
         self._responder = Responder(vfs, root, binding.shown, chance)
         self._helper = Helper(self._responder, mountpoint, self._device)
-        self._replay = Replay(vfs, self._responder, self._helper, self._device, self._is_watched)
+        self._replay = Replay(vfs, binding, self._responder, self._helper, self._is_watched)
         self._task: asyncio.Task[None] | None = None
         self._recalls: deque[tuple[float, Recall]] = deque(maxlen=_RECALLS_MAX)
         """Recent recalls with their times. They show where other clients have been while no events arrived."""
@@ -87,6 +87,10 @@ class Follower:
         """The namenode's time up to which changes have been read."""
         self._missed: dict[InodeId, int] = {}
         """The directories to catch up on, each with the time since when."""
+        self._unwatched_s = self._loop.time()
+        """The last time at which the mount is known to have had no watch."""
+        self._unseen: dict[InodeId, int] = {}
+        """Like `_missed`, but only for entries that the kernel does not hold, whose changes cause no recall."""
         self._unclosed: dict[InodeId, float] = {}
         """The files whose IN_CLOSE_WRITE is due, each with the time from which to ask for it."""
         self._reported: OrderedDict[Name, FileType] = OrderedDict()
@@ -151,34 +155,37 @@ class Follower:
     # Without a watcher.
 
     async def _until_watched(self) -> None:
-        """Scan for a watch, after a recall and at intervals.
+        """Scan for a watch: after a recall, and at intervals that double while no request arrives.
 
         Adding one checks the inode's permissions. So none can appear once the kernel's attributes have expired, unless
         a request arrives. And the mount then has a lease on the inode, which its next change recalls.
         """
         await self._helper.stop()
         self._position = ""
-        for kept in (self._missed, self._unclosed, self._reported, self._new_directories):
+        for kept in (self._missed, self._unseen, self._unclosed, self._reported, self._new_directories):
             kept.clear()
         self._replay.forget_local(math.inf)
+        self._replay.forget_late()
         if self._responder.is_read_only is None and self._responder.pid is None:
             self._binding.interceptor = None
-        watches, request, used_s, interval_s = self._watches, -1, 0.0, _BUSY_SCAN_S
+        watches, request, used_s = self._watches, -1, self._loop.time()
         while not watches.of(self._device):
+            self._unwatched_s = max(self._unwatched_s, watches.scanned_s)
             self._forget_recalls(watches.scanned_s)
             with suppress(TimeoutError):
-                async with asyncio.timeout(interval_s):
+                async with asyncio.timeout(_USED_SCAN_S):
                     await self._was_recalled.wait()
-            now_s, interval_s = self._loop.time(), _QUIET_SCAN_S
+            now_s = self._loop.time()
             if request != (request := self._binding.last_request):
-                used_s, interval_s = now_s, _BUSY_SCAN_S
-            if watches.scanned_s > used_s + CACHE_S:
+                used_s = now_s
+            if self._unwatched_s > used_s + CACHE_S:
+                self._unwatched_s = now_s
                 self._recalls.clear()
-            if self._recalls:
-                await asyncio.sleep(watches.scanned_s + _BUSY_SCAN_S - now_s)
+            elif self._recalls:
+                await asyncio.sleep(watches.scanned_s + _RECALLED_SCAN_S - now_s)
                 await watches.refresh(now_s, Share.CHANGED)
-            elif watches.scanned_s <= used_s + CACHE_S and not watches.wait_s(Share.ROUTINE):
-                await watches.refresh(now_s - interval_s / 2, Share.ROUTINE)  # the process's other mounts scan too
+            elif not watches.wait_s(Share.ROUTINE):  # the process's other mounts scan too
+                await watches.refresh(now_s - max(_USED_SCAN_S, now_s - used_s) / 2, Share.ROUTINE)
             if not self._recalls or self._recalls[-1][0] < watches.scanned_s:
                 self._was_recalled.clear()
 
@@ -187,6 +194,8 @@ class Follower:
     async def _follow_once(self) -> None:
         self._binding.interceptor = self._responder
         await self._catch_up()
+        for change in await self._replay.run_late():
+            self._remember(change, is_done=True)
         await self._helper.release()
         now_s = self._loop.time()
         asked = list(islice((ino for ino, due_s in self._unclosed.items() if due_s <= now_s), ASKED_MAX))
@@ -276,8 +285,9 @@ class Follower:
             self._missed[directory] = min(since_ns, self._missed.get(directory, since_ns))
 
     def _miss_recalled(self, now_ns: int, now_s: float) -> None:
-        """Catch up where other clients have been since the last scan that found no watch."""
+        """Catch up where other clients may have been since the last scan that found no watch."""
         watched = set(self._watched_directories())
+        self._unseen = dict.fromkeys(watched, now_ns - int((now_s - self._unwatched_s) * 1e9) - _RECALL_DELAY_NS)
         for recalled_s, recall in self._recalls:
             inodes = (*recall.inodes, *recall.contents, *recall.directories)
             names = (*recall.names, *(name for ino in inodes for name in self._kernel.names.of(ino)))
@@ -285,6 +295,27 @@ class Follower:
             self._miss(directories, now_ns - int((now_s - recalled_s) * 1e9) - _RECALL_DELAY_NS)
 
     async def _catch_up(self) -> None:
+        await self._catch_up_on_missed()
+        for directory, since_ns in list(self._unseen.items()):
+            await self._scan_unseen(ScanChanges(self._root, directory, since_ns))
+            del self._unseen[directory]
+
+    async def _scan_unseen(self, request: ScanChanges) -> None:
+        """Report a directory's recently written files that the kernel does not hold, unlike those written here."""
+        while True:
+            page = await self._scan_once(request)
+            unseen = [
+                replace(one, action=Action.WRITTEN)
+                for one in page.changes
+                if one.type is FileType.FILE and one.action is not Action.MOVED and one.new is not None
+                if not self._kernel.knows(one.ino) and (request.directory, one.new.name) not in self._reported
+            ]
+            await self._replay_all(replace(page, changes=unseen), -math.inf)
+            if not page.after:
+                return
+            request = replace(request, after=page.after)
+
+    async def _catch_up_on_missed(self) -> None:
         known: dict[InodeId, dict[bytes, FileType]] = {directory: {} for directory in self._missed}
         if not known:
             return

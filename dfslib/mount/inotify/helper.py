@@ -139,7 +139,11 @@ class Helper:
         with theirs:
             try:
                 self._process = subprocess.Popen(  # noqa: ASYNC220  # asyncio would reap it unnoticed
-                    command_of(calls.__name__), stdin=theirs, stdout=theirs, cwd="/", start_new_session=True
+                    command_of(calls.__name__),
+                    stdin=theirs.fileno(),
+                    stdout=theirs.fileno(),
+                    cwd="/",
+                    start_new_session=True,
                 )
             except OSError as error:
                 ours.close()

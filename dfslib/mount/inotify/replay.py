@@ -1,7 +1,8 @@
 """Chooses the helper's calls for another client's change.
 
-A creation, move or deletion needs a name for which the kernel holds no real dentry. An unused one is dropped first.
-One that is in use stays, because dropping it would detach mounts and make getcwd(2) fail. Its inode is touched instead.
+A creation, move or deletion needs a name for which the kernel holds no real dentry. An unused one is evicted first.
+One that is in use stays, because dropping it would detach mounts and make getcwd(2) fail. Its inode is touched instead,
+and the name is reported late, once it is free.
 """
 
 from __future__ import annotations
@@ -13,13 +14,15 @@ import math
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from dfslib.errors import AccessDenied, NotADirectory, NotFound, Stale
 from dfslib.model import Attr, FileType, InodeId
+from dfslib.mount.fuse.linux_binding import LinuxBinding
 from dfslib.mount.inotify.calls import HIDDEN
+from dfslib.mount.inotify.eviction import Evictor
 from dfslib.mount.inotify.helper import Helper
 from dfslib.mount.inotify.processes import names_in_use
 from dfslib.mount.inotify.responder import Responder, Script
@@ -33,11 +36,15 @@ _ITSELF: Final = Caller(0, 0, KERNEL_PID)
 _ATTEMPTS: Final = 4
 _CLOSE_WAIT_S: Final = 0.01
 """The wait between attempts for a file that a local program has open, usually to read it once."""
-_USES_S: Final = 0.1
-"""How long the list of names in use is good for files, which only a mount can use unnoticed."""
 _TRACKED_S: Final = 4.0
 """`Dentries` knows every dentry that was looked up this recently, even if it has expired."""
 _LOCAL_MAX: Final = 1 << 16
+_LATE_MAX: Final = 1 << 14
+_LATE_BATCH: Final = 200
+"""The late names that are tried between two pages of changes."""
+_LATE_FIRST_S: Final = 0.5
+_LATE_MOST_S: Final = 32.0
+"""The wait before a late name is tried again doubles up to this, which makes about a minute in all."""
 _GONE: Final = (AccessDenied, NotADirectory, NotFound, Stale)
 
 
@@ -45,27 +52,42 @@ class Missed(Exception):
     """A change could not be replayed, as when its directory has been moved since."""
 
 
+class _Late(NamedTuple):
+    """A new name that was in use at its replay, with the path of its directory."""
+
+    change: Change
+    path: bytes
+    due_s: float
+    wait_s: float
+
+
 class Replay:
     """Replays one change at a time. Its methods raise Missed, and DfsError if the helper or the cluster fails."""
 
     def __init__(
-        self, vfs: VFS, responder: Responder, helper: Helper, device: str, is_watched: Callable[[InodeId], bool]
+        self,
+        vfs: VFS,
+        binding: LinuxBinding,
+        responder: Responder,
+        helper: Helper,
+        is_watched: Callable[[InodeId], bool],
     ) -> None:
         self._vfs = vfs
         self._session, self._kernel, self._files, self._directories = vfs.caches
         self._responder = responder
         self._helper = helper
-        self._device = device
+        self._binding = binding
+        self._evictor = Evictor(binding, responder, helper)
         self._is_watched = is_watched
         self._loop = asyncio.get_running_loop()
         self._local: OrderedDict[Name, float] = OrderedDict()
         """The names that programs here have changed, and when, oldest first."""
-        self._in_use: tuple[float, set[bytes]] = -math.inf, set()
+        self._late: dict[Name, _Late] = {}
         self._hidden_names = (b"%d" % number for number in itertools.count())
         self._paths: Mapping[InodeId, bytes] = {}
         self._changed_s = -math.inf
-        self._dropped: set[Name] = set()
-        """The dentries that were dropped for the current change."""
+        self._is_urgent = False
+        """Whether the current change may still evict all dentries without waiting for its turn."""
         responder.on_local_change = self._note_local
 
     def _note_local(self, name: Name) -> None:
@@ -84,23 +106,59 @@ class Replay:
 
         Return False if its IN_CLOSE_WRITE has to wait, because a program here uses the file.
         """
-        self._paths, self._changed_s = paths, changed_s
-        self._dropped.clear()
         action, new = change.action, change.new
+        # A recursive watcher that misses a directory's name misses everything in it.
+        is_urgent = change.type is FileType.DIRECTORY and (action is Action.MOVED or not self._is_watched(change.ino))
+        self._begin(paths, changed_s, is_urgent=is_urgent)
         if action is Action.GONE:
             await self._delete_inode(change)
             return True
         if action is Action.MOVED:
             await self._move_inode(change)
-        if action in (Action.CREATED, Action.MOVED, Action.DELETED) and await self._change_names(change):
-            return True
+        if action in (Action.CREATED, Action.MOVED, Action.DELETED):
+            for place in filter(None, (change.old, new)):
+                self._late.pop(_name(place), None)
+            if await self._change_names(change):
+                return True
+            self._postpone(change, _LATE_FIRST_S)
         if new is None or not (self._is_watched(new.directory) or self._is_watched(change.ino)):
             return True
         if action is Action.MOVED:  # the new name is in use
             await self._change_names(replace(change, new=None))
         return await self._touch(change, new)
 
+    def _begin(self, paths: Mapping[InodeId, bytes], changed_s: float, *, is_urgent: bool = False) -> None:
+        self._paths, self._changed_s, self._is_urgent = paths, changed_s, is_urgent
+        self._responder.uncached.clear()
+
     # Names.
+
+    def _postpone(self, change: Change, wait_s: float) -> None:
+        if (new := change.new) is not None and wait_s <= _LATE_MOST_S and len(self._late) < _LATE_MAX:
+            # A watcher expects IN_CLOSE_WRITE after IN_CREATE, and the file may have been opened again by then.
+            is_due = change.action is Action.CREATED and change.type is FileType.FILE
+            change = replace(change, old=None, writing=Writing.OPEN if is_due else Writing.SUPERSEDED)
+            self._late[_name(new)] = _Late(change, self._paths[new.directory], self._loop.time() + wait_s, wait_s)
+
+    async def run_late(self) -> list[Change]:
+        """Report the new names that were in use and are free now. Return their changes."""
+        now_s, done = self._loop.time(), []
+        for name in list(
+            itertools.islice((name for name, one in self._late.items() if one.due_s <= now_s), _LATE_BATCH)
+        ):
+            change, path, _, wait_s = self._late.pop(name)
+            if not self._is_watched(name[0]) or await self._find(name) != change.ino:
+                continue
+            self._begin({name[0]: path}, -math.inf)
+            with suppress(Missed):  # its directory has moved, which has been reported
+                if await self._change_names(change):
+                    done.append(change)
+                else:
+                    self._postpone(change, 2 * wait_s)
+        return done
+
+    def forget_late(self) -> None:
+        self._late.clear()
 
     async def _change_names(self, change: Change) -> bool:
         """Replay a creation, move or deletion with a placeholder. Return False if the new name is in use."""
@@ -110,15 +168,16 @@ class Replay:
             if old is None and new is None:
                 return True
             if held := [place for place in (old, new) if place is not None and self._held(place)]:
-                in_use = [place for place in held if not await self._drop(place)]
-                if in_use and attempt < _ATTEMPTS - 1 and change.type is FileType.FILE:
-                    await asyncio.sleep(_CLOSE_WAIT_S)
+                in_use = [place for place in held if not await self._evict(place)]
+                if in_use and attempt < _ATTEMPTS - 1:
+                    if any(self._is_open(ino) for place in in_use if (ino := self._held(place))):
+                        await asyncio.sleep(_CLOSE_WAIT_S)
                     continue
                 if new in in_use:
                     return False
                 if old in in_use:
                     change = replace(change, old=None)
-                if any(_name(place) in self._local for place in held):  # the drop has waited for their lock
+                if any(_name(place) in self._local for place in held):  # the eviction has waited for their lock
                     old = await self._unless_reused(change.old, None)
                     new = await self._unless_reused(change.new, change.ino)
                 elif in_use:
@@ -127,8 +186,6 @@ class Replay:
                     return True
             places = [place for place in (old, new) if place is not None]
             if not (code := await self._call_for_names(change, old, new)):
-                if new is not None and change.type is FileType.DIRECTORY and _name(new) in self._dropped:
-                    await self._look_up_again(change.ino, new)
                 return True
             await self._recover(code, places)
         if change.new is not None and self._held(change.new):
@@ -163,47 +220,47 @@ class Replay:
         return place
 
     async def _is_reused(self, place: Place, expected: InodeId | None) -> bool:
-        if _name(place) not in self._local:
-            return False
+        return _name(place) in self._local and await self._find(_name(place)) != expected
+
+    async def _find(self, name: Name) -> InodeId | None:
+        """Return the inode that the name leads to now, without giving it to the kernel."""
         try:
-            answer = await self._session.call(wire.Lookup(*_name(place)))
+            answer = await self._session.call(wire.Lookup(*name))
         except _GONE:
-            return expected is not None
+            return None
         assert isinstance(answer, wire.Attributes)
-        return answer.attr.ino != expected
+        return answer.attr.ino
 
     def _held(self, place: Place, *, is_new: bool = True) -> InodeId | None:
         """Return the inode of the real dentry that the kernel may hold. `is_new`: the change has made or freed it."""
-        name = _name(place)
-        if (ino := self._kernel.names.find_recent(*name)) is not None and self._kernel.knows(ino):
-            return ino
-        is_tracked = name in self._dropped or (is_new and self._loop.time() < self._changed_s + _TRACKED_S)
-        return place.current if not is_tracked and self._kernel.knows(place.current) else None
+        name, kernel = _name(place), self._kernel
+        if name in self._responder.uncached:
+            return None
+        for ino in (kernel.names.find_recent(*name), kernel.expired.get(name)):
+            if ino is not None and kernel.knows(ino):
+                return ino
+        is_tracked = self._loop.time() < self._changed_s + _TRACKED_S or (
+            not self._evictor.can_probe and kernel.attributes.is_directory(place.current)  # its name never expires
+        )
+        return place.current if not (is_new and is_tracked) and kernel.knows(place.current) else None
 
-    async def _drop(self, place: Place) -> bool:
-        """Make the kernel drop the name's dentry as after any remote change. Return False if it is in use."""
-        ino = self._held(place) or place.current
-        if await self._is_in_use(ino, place.name):
-            return False
-        self._vfs.recalled(wire.Recall(wire.Level.NONE, names=[_name(place)]))
+    async def _evict(self, place: Place) -> bool:
+        """Free the name of its real dentry. Return False if that is in use, or cannot be evicted now."""
         await self._kernel.until_notified(place.directory)
-        self._dropped.add(_name(place))
-        return True
-
-    async def _is_in_use(self, ino: InodeId, name: bytes) -> bool:
-        if self._is_open(ino):
+        if (ino := self._held(place)) is None:
             return True
-        now_s = self._loop.time()
-        if self._kernel.attributes.is_directory(ino) or now_s > self._in_use[0] + _USES_S:
-            self._in_use = now_s, await asyncio.to_thread(names_in_use, self._device)
-        return name in self._in_use[1] or self._is_open(ino)
+        evictor, name = self._evictor, _name(place)
+        if await evictor.evict(name, ino):
+            return True
+        if self._is_open(ino) or (self._is_watched(ino) and not evictor.can_probe):
+            return False
+        if evictor.can_prune and not self._kernel.attributes.is_directory(ino):
+            return False
+        is_urgent, self._is_urgent = self._is_urgent, False
+        return await evictor.evict_all(name, ino, is_urgent=is_urgent)
 
     def _is_open(self, ino: InodeId) -> bool:
         return self._files.is_open(ino) or self._directories.have(ino)
-
-    async def _look_up_again(self, ino: InodeId, place: Place) -> None:
-        """Give a directory its dentry back, in case a program has entered it just before the drop."""
-        await self._helper.enter({ino: b"%b/%b" % (self._paths[place.directory], place.name)})
 
     async def _recover(self, code: int, places: list[Place]) -> None:
         """Remove the likely cause of a failed call: a dentry whose drop is pending, or an ACL that is not cached."""
@@ -224,19 +281,17 @@ class Replay:
             if (ino := self._held(place, is_new=False)) is None:
                 code = await self._touch_placeholder(change, place, is_written=is_written, closes=closes)
             elif ino not in (change.ino, place.current):
+                if await self._evictor.evict(_name(place), ino):
+                    continue
                 return True  # a later change reports what has the name now
             elif (attr := await self._attributes(ino)) is None or self._files.may_be_mapped(ino):
                 return True  # new attributes could make the kernel write back mapped pages
-            elif (
-                closes and attr.type is FileType.FILE and attr.mode & 0o111
-            ):  # execve(2) would fail while the helper has it open for writing
-                await self._touch_real(place, attr, is_written=True, closes=False)
-                if not await self._drop(replace(place, current=ino)):
-                    return not self._is_open(ino)
-                continue
             else:
                 closes = closes and attr.type is FileType.FILE and self._files.attr_while_writable(ino) is None
-                code = await self._touch_real(place, attr, is_written=is_written, closes=closes)
+                if closes and (self._files.is_executed(ino) or self._binding.is_executing(ino)):
+                    return False
+                with self._responder.delaying_execution(ino):
+                    code = await self._touch_real(place, attr, is_written=is_written, closes=closes)
             if code in (0, errno.ENOENT, errno.EPERM):  # only its owner may touch a file
                 return True
             await self._recover(code, [place])
@@ -266,7 +321,7 @@ class Replay:
 
     async def touch_directory(self, directory: InodeId, paths: Mapping[InodeId, bytes]) -> None:
         """Raise IN_ATTRIB for a directory whose entries have changed in unknown ways."""
-        self._paths = paths
+        self._begin(paths, -math.inf)
         if (attr := await self._attributes(directory)) is not None:
             await self._touch_real(Place(directory, b"."), attr, is_written=False, closes=False)
 
@@ -284,7 +339,10 @@ class Replay:
         ino, attr = change.ino, change.attr
         if not self._is_watched(ino) or attr is None or change.old is None:
             return
-        if await self._is_in_use(ino, change.old.name) if attr.is_dir else self._is_open(ino):
+        assert self._binding.own_device is not None
+        if attr.is_dir and change.old.name in await asyncio.to_thread(names_in_use, self._binding.own_device):
+            return
+        if self._is_open(ino):
             return
         await self._kernel.until_notified()
         await self._helper.enter({})
@@ -321,8 +379,10 @@ class Replay:
 
     async def _call(self, script: Script, method: str, *names: Name) -> int:
         hidden = self._responder.hidden.ino
-        pairs = [(HIDDEN if directory == hidden else directory, name) for directory, name in names]
-        return await self._helper.call(script, method, *itertools.chain.from_iterable(pairs))
+        arguments: list[int | bytes] = []
+        for directory, name in names:
+            arguments += HIDDEN if directory == hidden else directory, name
+        return await self._helper.call(script, method, *arguments)
 
 
 def _name(place: Place) -> Name:

@@ -9,10 +9,12 @@ time, so the kernel looks the name up again for any other process, which gets th
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import itertools
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final
@@ -24,6 +26,8 @@ from dfslib.mount.fuse.protocol import Op
 from dfslib.mount.fuse.requests import KernelAnswer, KernelRequest, split_names
 from dfslib.mount.vfs import VFS
 from dfslib.vfs.cache.dentries import Name
+from dfslib.vfs.cache.file import open_mode
+from dfslib.wire.open_modes import OpenMode
 
 FIRST_PLACEHOLDER: Final = 1 << 63
 """Above the numbers of all real inodes."""
@@ -48,7 +52,7 @@ class Script:
     """What one call of the helper may see and do.
 
     - `shown`: what its lookups find. None means that the name is missing.
-    - `is_free`: whether the kernel holds no dentry of this name that is in use. It would drop that dentry.
+    - `is_free`: whether the kernel holds no real dentry of this name. It would drop that dentry.
     - `made`: the placeholder that it creates.
     - `real`: returns the current attributes of the real inode that it may touch and open, if that is safe now.
     - `may_look`: it holds no exclusive lock, so it may look up real names and wait for their attributes.
@@ -80,13 +84,25 @@ class Responder:
         """Set once the superblock is writable for the helper's sake. Other processes' changes are then refused here."""
         self.on_local_change: Callable[[Name], None] = lambda _: None
         self.on_flush: Callable[[], None] = lambda: None
+        self.uncached: Final[set[Name]] = set()
+        """Names without a dentry. Each is removed when a request arrives that may give it a real one."""
+        self._writing: dict[InodeId, asyncio.Future[None]] = {}
+
+    @contextmanager
+    def delaying_execution(self, ino: InodeId) -> Iterator[None]:
+        """Make execve(2) of a file wait for the block. It would fail while the helper has the file open for writing."""
+        self._writing[ino] = asyncio.get_running_loop().create_future()
+        try:
+            yield
+        finally:
+            self._writing.pop(ino).set_result(None)
 
     def placeholder(self, kind: FileType) -> Attr:
         """Return a new placeholder. Events only say whether an inode is a directory."""
         kind = kind if kind is FileType.DIRECTORY else FileType.FILE
         return Attr(InodeId(next(self._numbers)), kind, 0o700, os.geteuid(), os.getegid())
 
-    def __call__(self, request: KernelRequest) -> KernelAnswer | None:
+    def __call__(self, request: KernelRequest) -> KernelAnswer | asyncio.Future[None] | None:
         op = request.op
         if op == Op.RELEASE:
             return _DONE if fuse.RELEASE_IN.unpack_from(request.data)[0] == _HANDLE else None
@@ -98,8 +114,16 @@ class Responder:
             return KernelAnswer(error=errno.EROFS)
         if op in _NAMES_AT:
             for name in self._names_in(request):
+                self.uncached.discard(name)
                 self.on_local_change(name)
-        elif op == Op.GETXATTR and request.data[fuse.TWO.size : -1] == FLUSH_XATTR:
+        elif op == Op.LOOKUP and self.uncached:
+            self.uncached.discard((request.node, split_names(request.data, 1)[0]))
+        elif op == Op.READDIRPLUS and self.uncached:
+            self.uncached.difference_update([name for name in self.uncached if name[0] == request.node])
+        elif op == Op.OPEN and request.node in self._writing:
+            mode = open_mode(fuse.TWO.unpack_from(request.data)[0])
+            return self._writing[request.node] if mode is OpenMode.EXECUTE else None
+        elif op == Op.GETXATTR and bytes(request.data[fuse.TWO.size : -1]) == FLUSH_XATTR:
             self.on_flush()
         return None
 
@@ -131,6 +155,7 @@ class Responder:
         if name == (self._root, self.hidden_name):
             return KernelAnswer([fuse.pack_entry(self.hidden, 0)])
         if name not in script.shown:
+            self.uncached.discard(name)
             return None if script.may_look and name[0] < FIRST_PLACEHOLDER else _REFUSED
         if not script.is_free(name):
             return _REFUSED
@@ -139,7 +164,7 @@ class Responder:
             return KernelAnswer(error=errno.ENOENT)
         if attr.ino >= FIRST_PLACEHOLDER:
             return KernelAnswer([fuse.pack_entry(attr, 0)])
-        return KernelAnswer([fuse.pack_entry(self._shown(attr), 0)], [attr.ino])
+        return KernelAnswer([fuse.pack_entry(attr, 0, self._shown(attr))], [attr.ino])
 
     def _change_names(self, request: KernelRequest) -> KernelAnswer:
         """Let a change succeed only if its lookups were answered here, under the same lock.

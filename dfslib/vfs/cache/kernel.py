@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
@@ -23,6 +24,8 @@ _NOTIFY_TIMEOUT_S: Final = 60.0
 """A notification waits for reads of the same pages, which in turn wait for datanodes."""
 _REPLY_DELAYS_S: Final = (0.05, 1.0)
 """Delays after which the kernel has processed a lookup's reply: usually, and almost certainly."""
+_EXPIRED_MAX: Final = 4096
+"""Only a reply that a change has overtaken adds such a name, so this covers many seconds."""
 
 
 class KernelCache:
@@ -53,6 +56,8 @@ class KernelCache:
         """
         self._notifying: dict[InodeId, asyncio.Task[None]] = {}
         """The last notification in progress for each inode. It completes after the earlier ones."""
+        self.expired: Final[OrderedDict[Name, InodeId]] = OrderedDict()
+        """The latest names that have left `names` although their dentries were only expired, and may be in use."""
 
     def attach(self, notifier: Notifier) -> None:
         self._notifier = notifier
@@ -77,6 +82,7 @@ class KernelCache:
             self.drop_attributes(ino)
         for parent, name in recall.names:
             drop = self.names.changed(parent, name)
+            self.expired.pop((parent, name), None)
             if self._notifier is None:
                 self.names.dropped(drop)
             else:
@@ -178,9 +184,7 @@ class KernelCache:
 
     def name_is_old(self, parent: InodeId, name: bytes) -> None:
         """Like `attributes_are_old`, for an outdated name that is being returned to the kernel."""
-        self._tasks.spawn(
-            self._expire(parent, name, self.names.changed(parent, name), _REPLY_DELAYS_S), "drop old name"
-        )
+        self._begin_expiry(parent, name, _REPLY_DELAYS_S)
 
     def name_may_lead_to(self, parent: InodeId, name: bytes, ino: InodeId) -> None:
         """Expire a name to which the rename being answered may move a wrong dentry, of this inode.
@@ -188,7 +192,16 @@ class KernelCache:
         This happens without delay, so that the next rename cannot move the wrong dentry on.
         """
         self.names.learn(parent, name, ino)
-        self._tasks.spawn(self._expire(parent, name, self.names.changed(parent, name), [0.0]), "drop old name")
+        self._begin_expiry(parent, name, [0.0])
+
+    def _begin_expiry(self, parent: InodeId, name: bytes, delays_s: Sequence[float]) -> None:
+        drop = self.names.changed(parent, name)
+        if drop is not None and self._notifier is not None and self._notifier.can_expire:
+            self.expired[drop.name] = drop.led_to
+            self.expired.move_to_end(drop.name)
+            if len(self.expired) > _EXPIRED_MAX:
+                self.expired.popitem(last=False)
+        self._tasks.spawn(self._expire(parent, name, drop, delays_s), "drop old name")
 
     async def _expire(self, parent: InodeId, name: bytes, drop: PendingDrop | None, delays_s: Sequence[float]) -> None:
         try:

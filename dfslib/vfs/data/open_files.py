@@ -237,6 +237,10 @@ class OpenFiles:
         file = self._files.get(ino)
         return file is not None and file.may_be_mapped
 
+    def is_executed(self, ino: InodeId) -> bool:
+        file = self._files.get(ino)
+        return file is not None and OpenMode.EXECUTE in file.modes
+
     def attr_while_writable(self, ino: InodeId) -> Attr | None:
         """Return the last known attributes of a file that is open for writing here. They may be outdated."""
         file = self._files.get(ino)
