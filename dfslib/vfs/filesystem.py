@@ -159,10 +159,11 @@ class Notifier(Protocol):
         """
         ...
 
-    def invalidate_entry(self, parent: InodeId, name: bytes) -> Awaitable[None]:
+    def invalidate_entry(self, parent: InodeId, name: bytes, *, expire_only: bool = False) -> Awaitable[None]:
         """Drop a name, which also detaches the mounts at and below it. Unknown names are ignored.
 
         Order is kept only within a directory, so a directory that a waiting program has locked delays no other.
+        With `expire_only`, which needs `can_expire`, the name is treated as in `expire`.
         """
         ...
 

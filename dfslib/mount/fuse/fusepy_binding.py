@@ -103,7 +103,7 @@ class _NoNotifier:
     async def show_end(self, ino: InodeId, size: Callable[[], int]) -> None:
         return
 
-    async def invalidate_entry(self, parent: InodeId, name: bytes) -> None:
+    async def invalidate_entry(self, parent: InodeId, name: bytes, *, expire_only: bool = False) -> None:
         return
 
     async def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> None:

@@ -250,8 +250,8 @@ class KernelNotifier:
 
         return self._of_sizes.put(stores())
 
-    def invalidate_entry(self, parent: InodeId, name: bytes) -> asyncio.Future[None]:
-        return self._drops.put(parent, self._entry(parent, name, 0))
+    def invalidate_entry(self, parent: InodeId, name: bytes, *, expire_only: bool = False) -> asyncio.Future[None]:
+        return self._drops.put(parent, self._entry(parent, name, fuse.EXPIRE_ONLY if expire_only else 0))
 
     def expire(self, names: Sequence[tuple[InodeId, bytes]], inodes: Sequence[InodeId]) -> Awaitable[None]:
         expired = (self._entry(*name, fuse.EXPIRE_ONLY) for name in (tuple(names) if self.can_expire else ()))

@@ -82,11 +82,14 @@ class KernelCache:
             self.drop_attributes(ino)
         for parent, name in recall.names:
             drop = self.names.changed(parent, name)
-            self.expired.pop((parent, name), None)
+            is_held = self.expired.pop((parent, name), None) is not None or drop is not None
             if self._notifier is None:
                 self.names.dropped(drop)
-            else:
-                self._tasks.spawn(self._drop_name(self._notifier.invalidate_entry(parent, name), drop), "drop name")
+                continue
+            # A lookup of a new name can overtake the notification, which would then drop a correct dentry.
+            expire_only = self._notifier.can_expire and not is_held
+            dropping = self._notifier.invalidate_entry(parent, name, expire_only=expire_only)
+            self._tasks.spawn(self._drop_name(dropping, drop), "drop name")
 
     def can_forget_directory(self, directory: InodeId) -> bool:
         """Return False if the kernel has names of the directory cached and cannot expire them. Dropping them instead

@@ -73,7 +73,7 @@ class Kernel:
     async def show_end(self, ino: InodeId, size: Callable[[], int]) -> None:
         """It asks for the size at each read."""
 
-    async def invalidate_entry(self, parent: InodeId, name: bytes) -> None:
+    async def invalidate_entry(self, parent: InodeId, name: bytes, *, expire_only: bool = False) -> None:
         async with self._directory_locks[parent]:
             self.unlinked((parent, name))
 

@@ -30,8 +30,8 @@ class Kernel(Silent):
     async def expire(self, names, inodes):
         self.expired.update(names)
 
-    async def invalidate_entry(self, parent, name):
-        self.dropped.add((parent, name))
+    async def invalidate_entry(self, parent, name, *, expire_only=False):
+        (self.expired if expire_only else self.dropped).add((parent, name))
 
 
 def with_too_many_names(kernel, test):
