@@ -95,7 +95,7 @@ class MountSettings(NamedTuple):
     replaces: str | None = None
     data_url: str = ""
     person: tuple[int, int] | None = None
-    inotify: bool = True
+    inotify: bool = False
     live_inodes: bool = False
 
 
