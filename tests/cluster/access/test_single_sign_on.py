@@ -131,6 +131,7 @@ def test_next_leader_finishes_a_login(tmp_path):
     try:
         provider.start()
         group.start()
+        group.wait_ready()
         begun = post(group.follower().url, "oidc/start").json()
         code = provider.code_for(begun["url"], "1")
         old = group.leader()
