@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import json
 import os
 import uuid
 from collections import deque
@@ -87,6 +88,10 @@ class HttpFiles:
 
     async def delete(self, path: str) -> None:
         await self.ask("DELETE", path)
+
+    async def purge(self, path: str) -> None:
+        while not json.loads((await self.ask("DELETE", path, top="history/"))[1])["done"]:
+            pass  # the namenode waits before each answer
 
     async def rename(self, path: str, to: str) -> None:
         await self.ask("POST", path, f"op=rename&to=/{quote(to)}")

@@ -286,7 +286,10 @@ class Workload:
             file.step_lost()
 
     async def clean_up(self, operator: HttpFiles) -> None:
-        """After all have lost their power: what was not synced may never be read again, and people delete it."""
+        """After all have lost their power: what was not synced may never be read again.
+
+        People delete and purge it, as the health finding tells them to.
+        """
         everybody: list[Files] = [operator, *self._mounts]
         for files in everybody:
             for file in self.shared:
@@ -295,3 +298,4 @@ class Workload:
         for path in (*begun, *(file.name for file in self.shared), self.log.name, self.counter.name):
             with contextlib.suppress(Missing):
                 await operator.delete(path)
+                await operator.purge(path)
