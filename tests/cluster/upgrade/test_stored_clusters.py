@@ -183,7 +183,8 @@ def check_s3(cluster):
         assert {key: describe_object(reader, key) for key in reader.listed()} == objects
         assert reader.get("in-parts") == cluster.read("/buckets/photos/in-parts")
         assert error_of(reader.put_object, Key="new") == (403, "AccessDenied")
-        assert error_of(bucket(cluster, gateway, "site", "reader").list_objects_v2) == (403, "AccessDenied")
+        assert error_of(bucket(cluster, gateway, "linked", "reader").list_objects_v2) == (403, "AccessDenied")
+        assert "index.html" in bucket(cluster, gateway, "site", "reader").listed()  # it is public
         assert error_of(bucket(cluster, gateway, "site", "revoked").list_objects_v2) == (403, "InvalidAccessKeyId")
         assert bucket(cluster, gateway, "linked", "writer").listed() == ["large", "medium"]
 
