@@ -79,6 +79,11 @@ class Program:
                     if not self._contest.sessions_end:
                         raise Broken(f"{self} has lost a lock within the grace time") from error
                     await self.close()
+            except InputOutput as error:  # each open file learns that the mount's unflushed writes went to lost+found
+                if not self._contest.sessions_end or "during an eviction" not in str(error):
+                    raise
+                self._tell(f"gets {error!r}")
+                await self.close()
         await self.close()
 
     async def check(self) -> None:
