@@ -13,9 +13,11 @@ import logging
 import os
 import signal
 import socket
+import sys
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import uvloop
@@ -58,7 +60,9 @@ async def _run(listener: socket.socket, folder: Folder, process: str, defaults: 
         asyncio.get_running_loop().add_signal_handler(number, terminate)
     async with Mounts(cache_bytes=defaults.cache_bytes) as mounts:
         attachments = Attachments(folder, process, partial(_start, mounts, defaults, folder), engine, CLOCK)
-        server = await asyncio.start_unix_server(partial(_answer, attachments, draining), sock=listener)
+        # Python 3.13 would look the socket up by the path that it was bound to, which only the plugin's process has.
+        options: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
+        server = await asyncio.start_unix_server(partial(_answer, attachments, draining), sock=listener, **options)
         log.info(event("mount process started", id=process, pid=os.getpid()))
         try:
             while not (attachments.is_idle and draining.is_set()):
