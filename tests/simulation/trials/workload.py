@@ -288,7 +288,7 @@ class Workload:
     async def clean_up(self, operator: HttpFiles) -> None:
         """After all have lost their power: what was not synced may never be read again.
 
-        People delete and purge it, as the health finding tells them to.
+        The operator deletes and purges it, as the health finding advises.
         """
         everybody: list[Files] = [operator, *self._mounts]
         for files in everybody:
